@@ -213,6 +213,7 @@ struct raft {
     uint64_t incarnation; /* 0: unknown, and not checked */
     struct raft_settings settings;
     bool (*is_last_choice)(const struct raft_server *server); /* from the START event */
+    uint8_t (*own_flags)(const struct raft_configuration *);  /* from the START event */
     struct random random;
     bool started;
     uint64_t now_us;
@@ -330,6 +331,7 @@ void raft_peer_restart(struct raft_peer *peer, enum raft_progress progress, raft
 void raft_begin_leadership(struct raft *raft);
 void raft_end_leadership(struct raft *raft);
 /* Appends an entry to the leader's log, and assigns its term, index and chain. */
+uint8_t raft_own_flags(const struct raft *raft); /* for an entry that the core itself makes */
 void raft_append_own(struct raft *raft, struct raft_entry *entry);
 void raft_replicate(struct raft *raft);     /* sends what every peer may be sent */
 void raft_heartbeat_all(struct raft *raft); /* the heartbeats leave at the end of this step */
@@ -356,8 +358,6 @@ void raft_reads_deinit(struct raft *raft);
 
 /* ---- membership.c ---- */
 raft_event_handler raft_configure;
-/* Returns the effective configuration: the newest in the log, which determines every quorum. */
-const struct raft_configuration *raft_effective(const struct raft *raft);
 bool raft_configuration_pending(const struct raft *raft); /* it is uncommitted or joint */
 /* Takes the leader's next step after a configuration is committed. */
 void raft_follow_membership(struct raft *raft);

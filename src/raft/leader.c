@@ -86,6 +86,11 @@ static void flights_acknowledged(struct raft_peer *peer, raft_index match)
 
 /* ---- proposals ---- */
 
+uint8_t raft_own_flags(const struct raft *raft)
+{
+    return raft->own_flags ? raft->own_flags(raft_effective(raft)) : 0;
+}
+
 /* The leader only ever appends to its own log (Leader Append-Only, Figure 3). */
 void raft_append_own(struct raft *raft, struct raft_entry *entry)
 {
@@ -522,7 +527,7 @@ void raft_begin_leadership(struct raft *raft)
 
     /* The first entry of the term commits those of earlier terms (§5.4.2, §8). It is also the first
      * heartbeat; followers that may not have it yet get a heartbeat without entries. */
-    struct raft_entry noop = {.type = RAFT_NOOP};
+    struct raft_entry noop = {.type = RAFT_NOOP, .flags = raft_own_flags(raft)};
     raft_append_own(raft, &noop);
     raft->term_start = raft->log.last_index;
     for (size_t i = 0; i < raft->peers.count; i++) {

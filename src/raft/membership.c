@@ -205,6 +205,7 @@ static void append_configuration(struct raft *raft, struct raft_configuration *n
     struct buffer bytes = {0};
     raft_configuration_encode(next, &bytes);
     entry->type = RAFT_CONFIGURATION;
+    entry->flags = raft_own_flags(raft);
     /* The log makes its own copy of the payload. */
     entry->payload = (struct raft_payload){NULL, buffer_slice(&bytes)};
     raft_append_own(raft, entry);

@@ -112,6 +112,7 @@ static enum error_code on_start(struct raft *raft, const struct raft_event *even
     raft->started = raft->early.just_started = true;
     raft->incarnation = event->start.incarnation;
     raft->is_last_choice = event->start.is_last_choice;
+    raft->own_flags = event->start.own_flags;
     random_init(&raft->random, event->start.seed);
     raft->hard_state = durable->hard_state;
     raft->gate.durable =

@@ -162,6 +162,10 @@ struct raft_event {
             /* Returns true for a server that should take over only if no other is as fit. It may
              * look only at its argument. May be null. */
             bool (*is_last_choice)(const struct raft_server *server);
+            /* Returns the flags of an entry that the core itself makes under this configuration:
+             * the first entry of a term, or the next configuration. It may look only at its
+             * argument. May be null. */
+            uint8_t (*own_flags)(const struct raft_configuration *configuration);
         } start;
         const struct raft_message *message; /* RECEIVE; message->to is this server */
         /* PROPOSE: the caller sets type, flags, time_ms, seed, session, sequence and payload; the
@@ -412,6 +416,9 @@ size_t raft_uncommitted_bytes(const struct raft *raft); /* of a leader's proposa
  * points to them. The owner sets hashes and size. */
 void raft_snapshot_prepare(const struct raft *raft, raft_index index,
                            struct raft_snapshot_meta *meta, struct buffer *configuration);
+
+/* Returns the effective configuration: the newest in the log, which determines every quorum. */
+const struct raft_configuration *raft_effective(const struct raft *raft);
 
 /* Returns the configuration that was in effect at an applied index, not before the newest snapshot.
  * It is valid until the next step. */

@@ -70,7 +70,7 @@ enum raft_entry_type {
 #define RAFT_ENTRY_NO_GROWTH 8
 /* COMMAND: `epoch_index` is stored. Without this flag it is 0 */
 #define RAFT_ENTRY_EPOCH 16
-/* from level 7 on: neither this entry nor its timers may hand out work, because of a restore */
+/* from level 7 on: neither this entry nor its timers may hand out work, which is held */
 #define RAFT_ENTRY_WORK_HELD 32
 
 /* A payload: bytes within a blob that keeps them alive. Copying the struct does not take a

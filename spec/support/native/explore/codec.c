@@ -11,7 +11,7 @@
  *   does read it is likely to fail a check.
  * - Fields that only serve the status or the effects ROLE, CONFIGURATION and DEADLINE
  *   are left out. So is the condition that the owner reports, which is always zero here,
- *   the timing of votes, which has no effect then, and is_last_choice, which is always null.
+ *   the timing of votes, which has no effect then, and the functions of START, which are null.
  *
  * A sample of the schedules of each search also runs on cores that are never loaded, and cluster.c
  * compares the two after each move. That comparison reports a field that is missing here.
@@ -22,7 +22,7 @@
 #include "raft/types/snapshot_meta.h"
 
 static_assert(sizeof(void *) != 8 ||
-                  (sizeof(struct raft) == 2168 && sizeof(struct raft_peer) == 368),
+                  (sizeof(struct raft) == 2176 && sizeof(struct raft_peer) == 368),
               "the core has other fields now: save them in this file, and correct these sizes");
 
 #define GARBAGE 77

@@ -1,15 +1,18 @@
 /*
- * Tells whether work is held after a restore (members/hold.c), and keeps external workers from
- * taking any. The leader rejects their commands before they enter the log, so the hold depends
- * neither on the cluster's level nor on the release of the app's modules.
+ * Tells whether work is held (members/hold.c), and keeps external workers from taking any. The
+ * leader rejects their commands before they enter the log, so the hold depends neither on the
+ * cluster's level nor on the release of the app's modules.
  *
  * An app's own command or timer may also take work, which only the module can see. From level 7 on,
- * the leader therefore marks its entries, and modules/runner/calls.lua rejects those calls.
+ * the leader therefore marks its entries, and modules/runner/calls.lua rejects those calls. Timers
+ * can run in an entry of any type, so the entries that the Raft core makes are marked too.
  */
 #include "node/host/entries/internal.h"
 
 #include "base/level.h"
 
+#include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -18,7 +21,7 @@
     "restore --release`"
 
 /* A member that a leader of an earlier release has added lacks the label. */
-const char *work_hold_label(const struct raft_configuration *configuration)
+static const char *find_label(const struct raft_configuration *configuration)
 {
     for (size_t i = 0; i < configuration->server_count; i++) {
         const struct raft_server *server = &configuration->servers[i];
@@ -30,14 +33,60 @@ const char *work_hold_label(const struct raft_configuration *configuration)
     return NULL;
 }
 
+/* Release 1.2.0 writes and reads only the first number. */
+static struct work_hold work_hold_read(const struct raft_configuration *configuration)
+{
+    const char *label = find_label(configuration);
+    if (label == NULL) return (struct work_hold){0};
+    struct work_hold hold = {.has_label = true};
+    char *rest;
+    hold.after = strtoull(label, &rest, 10);
+    hold.recovery = strtoull(rest, &rest, 10);
+    hold.level = strtoull(rest, NULL, 10);
+    return hold;
+}
+
+struct work_hold_label work_hold_write(struct work_hold hold)
+{
+    struct work_hold_label label;
+    snprintf(label.text, sizeof label.text, "%" PRIu64 " %" PRIu64 " %" PRIu64, hold.after,
+             hold.recovery, hold.level);
+    return label;
+}
+
+struct work_hold work_hold_of(const struct host *host)
+{
+    if (host->raft == NULL) return (struct work_hold){0};
+    return work_hold_read(raft_effective(host->raft));
+}
+
 bool host_holds_work(const struct host *host)
 {
-    const raft_index restored = host->replica.system.restored_index;
-    if (restored == 0 || host->raft == NULL) return false;
-    struct raft_status status;
-    raft_status(host->raft, &status);
-    const char *after = work_hold_label(status.configuration);
-    return after != NULL && restored > strtoull(after, NULL, 10);
+    const struct work_hold hold = work_hold_of(host);
+    return hold.has_label &&
+           (hold.recovery != 0 || host->replica.system.restored_index > hold.after);
+}
+
+/* ---- the marks of entries ---- */
+
+bool work_hold_is_known(const struct host *host)
+{
+    return app_is_settled(host) && !host->replica.is_loading;
+}
+
+/* The label has the level, because the replica lacks it while it replays its log, and until the
+ * first restore of an empty cluster is applied. */
+bool work_hold_marks_entries(const struct host *host)
+{
+    const uint64_t level = host->replica.system.level;
+    if (work_hold_is_known(host)) return level >= LEVEL_1_2 && host_holds_work(host);
+    const struct work_hold hold = work_hold_of(host);
+    return hold.has_label && (level >= LEVEL_1_2 || hold.level >= LEVEL_1_2);
+}
+
+uint8_t work_hold_core_flags(const struct raft_configuration *configuration)
+{
+    return work_hold_read(configuration).level >= LEVEL_1_2 ? RAFT_ENTRY_WORK_HELD : 0;
 }
 
 /* ---- external workers ---- */
@@ -65,29 +114,12 @@ static bool module_has(struct host *host, struct slice module, const char *funct
     return host->machine.has_function(host->machine.context, buffer_slice(name));
 }
 
-/* The log may have the commit of a restore that is not applied yet. */
-static bool is_hold_known(const struct host *host)
-{
-    return app_is_settled(host) && !host->replica.is_loading;
-}
-
-bool work_hold_marks_entries(const struct host *host)
-{
-    if (host->replica.system.level < LEVEL_1_2) return false;
-    if (is_hold_known(host)) return host_holds_work(host);
-    struct raft_status status;
-    raft_status(host->raft, &status);
-    return work_hold_label(status.configuration) != NULL;
-}
-
 void work_hold_reject_takers(struct host *host)
 {
     struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first, *next;
     if (waiter == NULL || host->machine.has_function == NULL || !host_is_leader(host)) return;
-    const bool is_known = is_hold_known(host);
-    if (is_known && !host_holds_work(host)) return;
-    raft_status(host->raft, &host->status);
-    if (work_hold_label(host->status.configuration) == NULL) return;
+    const bool is_known = work_hold_is_known(host);
+    if (is_known ? !host_holds_work(host) : !work_hold_of(host).has_label) return;
 
     for (; waiter != NULL; waiter = next) {
         struct slice module;

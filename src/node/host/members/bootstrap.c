@@ -28,6 +28,7 @@
 
 #include "base/hash.h"
 #include "base/memory.h"
+#include "node/host/entries/entries.h"
 #include "node/host/snapshot/snapshot.h"
 
 #include <assert.h>
@@ -203,6 +204,7 @@ void core_start(struct host *host, const struct raft_durable *durable)
     event.start.seed = random_next(&host->random);
     event.start.incarnation = host->identity.incarnation;
     event.start.is_last_choice = server_is_drained;
+    event.start.own_flags = work_hold_core_flags;
     members_remember(host, durable);
     entries_start(host, durable);
     if (durable->snapshot.index > 0) restore_begin(host, &durable->snapshot);

@@ -1,19 +1,19 @@
 /*
- * The hold after a restore. Restored data would repeat the work that was done since the backup, so
+ * The hold after a restore or a recovery. Older data would repeat the work that was done since, so
  * no leader runs the app's tasks and actions, or lets an external worker take work, until an
  * operator releases them. entries/work_hold.c reads the hold.
  *
  * The hold is the label HOST_HELD_AFTER of every member, which releases without a hold carry along
- * and ignore. Its value is a log index, and any restore after that index is held. The leader
+ * and ignore. Its value has a log index, and any restore after that index is held. The leader
  * proposes the label just before a restore's commit, whichever client has asked for that. So no
  * node sees the restored data without the label, and a restore that fails holds nothing.
+ *
+ * `repair recover` always writes the label, because only a node can load api.lua. The leader
+ * removes it if the recovered app turns out to have no work.
  */
 #include "node/host/members/internal.h"
 
 #include "node/host/entries/entries.h"
-
-#include <inttypes.h>
-#include <stdio.h>
 
 /* A null value removes the label. */
 static enum error_code label_all(struct raft_configuration *wanted, const char *id,
@@ -29,6 +29,39 @@ static bool propose_label(struct host *host, const char *value)
     return admin_may_edit(host) && admin_edit(host, label_all, &host->leader, value) == ERROR_OK;
 }
 
+static bool propose_hold(struct host *host, struct work_hold hold)
+{
+    return propose_label(host, work_hold_write(hold).text);
+}
+
+/* An app that was deployed during the hold does not end it, because the next one may have the
+ * held work again. */
+static bool is_needless(const struct host *host, struct work_hold hold)
+{
+    const raft_index app_index = host->replica.system.app_index;
+    if (!host_holds_work(host)) return host->replica.staged.id == 0;
+    return hold.recovery > app_index && host->app_index_without_work == app_index;
+}
+
+void host_app_has_no_work(struct host *host, raft_index app_index)
+{
+    host->app_index_without_work = app_index;
+}
+
+void hold_poll(struct host *host)
+{
+    if (!host_is_leader(host) || !work_hold_is_known(host)) return;
+    struct work_hold hold = work_hold_of(host);
+    if (!hold.has_label) return;
+
+    if (is_needless(host, hold)) {
+        propose_label(host, NULL);
+    } else if (host->replica.system.initialised && hold.level != host->replica.system.level) {
+        hold.level = host->replica.system.level;
+        propose_hold(host, hold);
+    }
+}
+
 static void retry(struct host *host, struct waiter *waiter)
 {
     answer_suspend(host, waiter, retry_at(host));
@@ -38,7 +71,7 @@ static void retry(struct host *host, struct waiter *waiter)
 
 static void release(struct host *host, struct waiter *waiter)
 {
-    if (work_hold_label(host->status.configuration) != NULL) {
+    if (work_hold_of(host).has_label) {
         propose_label(host, NULL);
     } else if (!host->status.configuration_pending) {
         answer_number(host, waiter, "index", host->status.configuration_index);
@@ -69,10 +102,10 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
         return;
     }
 
-    char index[24];
-    snprintf(index, sizeof index, "%" PRIu64, host->status.last_index);
-    if (!may_start_tasks(host, arguments) || work_hold_label(host->status.configuration) != NULL ||
-        propose_label(host, index))
+    const struct work_hold hold = {.after = host->status.last_index,
+                                   .level = host->replica.staged.level};
+    if (!may_start_tasks(host, arguments) || work_hold_of(host).has_label ||
+        propose_hold(host, hold))
         restore_propose_step(host, waiter, arguments);
     else
         retry(host, waiter);

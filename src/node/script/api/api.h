@@ -212,6 +212,8 @@ bool outline_requires_key(const struct outline *outline, struct slice name);
 bool outline_is_public(const struct outline *outline);
 /* Returns true if the app has api.authenticate. */
 bool outline_authenticates(const struct outline *outline);
+/* Returns true if the app has tasks, or modules that hand out work. */
+bool outline_has_tasks(const struct outline *outline);
 /* Returns true if the app has api.on_event. */
 bool outline_hears_events(const struct outline *outline);
 /* Returns api.token_header in lower case, which the outline owns, or null if there is none. */

@@ -212,7 +212,7 @@ struct outline {
     struct buffer access;
     struct names declared; /* the commands and queries that a rule covers */
     struct names keyed;    /* what api.require_key covers, without rules; "": all commands */
-    bool hears_events, authenticates, is_public;
+    bool hears_events, authenticates, is_public, has_tasks;
     char token_header[TOKEN_HEADER_BYTES_MAX + 1]; /* empty: none */
     struct slice errors; /* within `access`: the report of worker/routes/errors.lua */
     struct slice cors;   /* within `access`: the report of worker/cors.lua */
@@ -329,6 +329,7 @@ static void read_rules(struct outline *outline, struct slice report)
 {
     struct slice map = {0}, name, value;
     outline->authenticates = mp_is_true(report, "authenticates");
+    outline->has_tasks = mp_is_true(report, "has_tasks");
     outline->authenticator.pattern = "api.authenticate";
     (void)mp_map_get(report, "errors", &outline->errors);
     (void)mp_map_get(report, "cors", &outline->cors);
@@ -486,6 +487,11 @@ struct slice outline_report(const struct outline *outline)
 bool outline_authenticates(const struct outline *outline)
 {
     return outline != NULL && outline->authenticates;
+}
+
+bool outline_has_tasks(const struct outline *outline)
+{
+    return outline != NULL && outline->has_tasks;
 }
 
 bool outline_hears_events(const struct outline *outline)

@@ -150,7 +150,9 @@ $id becomes the only member of a cluster that continues from this folder.
         entries that never reached a majority and were never acknowledged
   lost  what only $lost had acknowledged; this folder does not show whether there was anything.
         If `$program restore --verify ARCHIVE`, or a backup, shows a higher index than $index, restore that afterwards
-$compare  gone  $gone: never start them on their folders again. If they can reach $id, they exit at once
+$compare  held  the app's actions, tasks and external workers, if it has any, until you release them. They would repeat
+        the work that the other nodes have done since entry $index. Nodes of 1.2.0 or earlier ignore this hold
+  gone  $gone: never start them on their folders again. If they can reach $id, they exit at once
         (from release 1.2.0 on). Otherwise a majority of them would continue as a second cluster
   undo  a copy of the folder is kept; until $id is started, you can put the copy back
 ]]
@@ -224,10 +226,8 @@ local function next_steps(about, others, flags_by_id, done)
     ("Start %s with its service, or with"):format(about.id),
     start_lines.line(flags, own, data)
   )
-  step(
-    "Make the snapshot from which the others join",
-    "snapshot --wait" .. start_lines.connection(address, flags["secret-file"])
-  )
+  local connection = start_lines.connection(address, flags["secret-file"])
+  step("Make the snapshot from which the others join", "snapshot --wait" .. connection)
   for _, server in ipairs(others) do
     local its = flags_by_id[server.id]
       or server.address and start_lines.moved(flags, server.address)
@@ -240,6 +240,10 @@ local function next_steps(about, others, flags_by_id, done)
 
   add "Also change the services or config files of the other nodes, or they start on the old"
   add "folders: give each its new data folder, and `join` instead of `peers`."
+
+  -- This is no numbered step, because those may be pasted together.
+  add "If `health` then says that work is held, review it with `moonclave help after-a-restore`."
+  add("Unless this is a drill, end the hold with `%s restore --release%s`.", arg[0], connection)
 
   local folder, copy = format.argument(about.folder), format.argument(done.copy)
   add(
@@ -266,6 +270,11 @@ highest index, as shown by `moonclave repair doctor`. The command keeps a copy o
 folder next to it. The other survivors must join again with empty data folders, but keep their old
 folders too. The command prints how to start each node, with the flags with which the survivor last
 ran. The other nodes get those flags too, on their own addresses, unless they are in --compare.
+
+The lost nodes may have done work that this folder still has as open. So the app's actions, tasks,
+external workers and workflow timeouts are held as after a restore, until you run
+`moonclave restore --release`. An app that has none of those is not held. Workflows still time out
+below level 7, or if 1.2.0 or earlier has deployed the app.
 
 Make sure that the lost nodes never start again. The new cluster rejects them, but a majority of the
 old nodes could continue as a separate cluster.
