@@ -8,12 +8,14 @@ local iso8601 = require "moonclave.base.iso8601"
 local masks = require "moonclave.cli.deploy.mask"
 local narrowing = require "moonclave.cli.deploy.narrowing"
 local offline = require "moonclave.cli.archive.offline"
+local own_timers = require "moonclave.cli.archive.own_timers"
 local plural = require "moonclave.base.format".plural
 local printer = require "moonclave.base.printer"
 local resolve_rules = require "moonclave.worker.access".resolve
 local reviews = require "moonclave.cli.deploy.reviews"
 local system_root = require "moonclave.cli.stored.system_root"
 local tree = require "moonclave.cli.stored.tree"
+local timeouts = require "moonclave.cli.archive.timeouts"
 local work_modules = require "moonclave.worker.external"
 
 local M = {}
@@ -75,6 +77,8 @@ end
 --   overdue   the result of find_overdue
 --   old       true if the backup is so old that overdue work makes the cluster hold its time
 --   reviews   the result of review_modules
+--   effects   what the app's own overdue timers will do (own_timers.lua); nil if it has none
+--   timeouts  the pending sleeps and timeouts of workflows (timeouts.lua)
 --   importing true if an import was unfinished when the backup was made
 --   revoked   the names of the tokens that the backup has revoked
 --   tasks     true if the backup's app has tasks or work for external workers; nil if not known
@@ -117,8 +121,10 @@ function M.make(reader, about, status, app, without_rows, api, running, mask)
 
   preview.workers, preview.new_keys = find_workers(machine:names(), preview.overdue.timers)
 
-  -- The reviews come last, because they take the state from the reader.
+  -- The reviews take the state from the reader, and what follows them needs it in the machine.
   preview.reviews = review_modules(machine, reader, about, mask)
+  preview.timeouts = timeouts.find(machine, now_ms)
+  preview.effects = own_timers.try(machine, reader, about, now_ms, mask)
   return preview
 end
 
@@ -220,7 +226,16 @@ function M.lines(preview)
     note "erased:   the backup is older than a purge, so erased data comes back: erase it again"
   end
 
-  M.describe_overdue(overdue, note)
+  -- The caller says what becomes of the timeouts, which depends on the hold.
+  local shown = collections.merge({}, overdue)
+  shown.timers = collections.merge({}, overdue.timers)
+  for _, one in ipairs(preview.timeouts) do
+    shown.timers[one.command] = nil
+  end
+  M.describe_overdue(shown, note)
+  for _, line in ipairs(own_timers.lines(preview.effects)) do
+    note_names(line)
+  end
   local is_overdue = next(overdue.timers) or next(overdue.expiries) or next(overdue.rows)
   if is_overdue and preview.old then
     note(

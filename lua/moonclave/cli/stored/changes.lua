@@ -179,8 +179,8 @@ end
 ---A new or removed table is one difference. A large table has `before_keys` or `after_keys` instead
 ---of its value. If a table changes its JSON type, the difference has only the new type, as
 ---`becomes`. With the machine `back`, a difference counts only where `back` has the same value as
----`old`.
-function M.between(old, new, back)
+---`old`. The top-level keys in the set `except` are not compared.
+function M.between(old, new, back, except)
   local found = {
     back = back,
     added = 0,
@@ -197,7 +197,7 @@ function M.between(old, new, back)
     {},
     { machine = old },
     { machine = new },
-    function(...) return visit_item(found, ...) end
+    function(path, ...) return not (except or {})[path[1]] and visit_item(found, path, ...) end
   )
 
   for _, list in ipairs { found.first, found.last } do

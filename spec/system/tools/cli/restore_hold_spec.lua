@@ -1,10 +1,15 @@
--- After a restore, actions, tasks and external workers wait for `moonclave restore --release`.
+-- After a restore or a recovery, actions, tasks, external workers and the timeouts of workflows
+-- wait for `moonclave restore --release`.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local folders = require "moonclave.folders"
 local json = require "moonclave.json"
 local programs = require "support.compatibility.upgrades.programs"
 local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
+local shim = require "support.faults.shim"
+
+local FLAGS_AT, WORK_HELD = 3, 32 -- in the encoding of a log entry
 
 local FSM = [[
 local fsm = require "moonclave.fsm" { version = 1 }
@@ -32,6 +37,39 @@ local fsm = require "moonclave.fsm" { version = 1 }
 local jobs = fsm.use("jobs", require "moonclave.queue")
 function fsm.commands.claim() return jobs.take { lease_ms = 3600000 } end
 function fsm.commands.batch(_, command) return jobs.work(command) end
+return fsm]]
+local SWEEPER = [[
+local fsm = require "moonclave.fsm" { version = 1 }
+local jobs = fsm.use("jobs", require "moonclave.queue")
+function fsm.commands.fill(_, _, ctx)
+  jobs.push { body = 1 }
+  ctx.every(1, "sweep")
+end
+function fsm.commands.sweep(state, _, ctx)
+  if ctx.epoch > 0 and moonclave.try(jobs.take, {}) then state.has_taken = true end
+end
+function fsm.queries.has_taken(state) return state.has_taken or false end
+return fsm]]
+local SHOP = [[
+local fsm = require "moonclave.fsm" { version = 1 }
+local flows = fsm.use("flows", require "moonclave.workflows")
+local jobs = fsm.use("jobs", require "moonclave.queue")
+function fsm.init() return { orders = {} } end
+function flows.define.checkout(flow, order)
+  local is_shipped = flow:wait("shipped", order.wait_ms)
+  flow:command("settle", { id = flow.id, status = is_shipped and "shipped" or "refunded" })
+end
+function fsm.commands.settle(state, order) state.orders[order.id] = order.status end
+function fsm.commands.buy(state, order, ctx)
+  state.orders[order.id] = "new"
+  flows.start { name = "checkout", id = order.id, input = order }
+  ctx.after(order.wait_ms, "remind", order)
+end
+function fsm.commands.remind(state, order)
+  state.reminded = order.address
+  jobs.push { body = order.id }
+end
+function fsm.queries.orders(state) return state.orders end
 return fsm]]
 
 local old_commit
@@ -215,6 +253,133 @@ describe("the hold after a restore", function()
     assert.equal(2, select(2, send("batch", work)).calls[1].input)
   end)
 
+  local function recover(name)
+    c:kill(name)
+    local text =
+      expect.exit(0, cluster.moonclave("repair", "recover", c.nodes[name].data, "--yes"))
+    c:start(name)
+    c:leader()
+    return text
+  end
+
+  cluster.it("begins with a recovery, and outlasts a join, a restart and a restore", function()
+    c = cluster.started { nodes = 2, app = folder .. "/app", flags = { "--api-workers=0" } }
+    must("repl", "-e", "push {}")
+    cluster.eventually(
+      "n1 has the job",
+      function() return json.decode(c:status "n1").applied_index >= status().applied_index end
+    )
+    c:kill("n1", "n2")
+    local text =
+      expect.exit(0, cluster.moonclave("repair", "recover", c.nodes.n1.data, "--yes"))
+    assert.matches("\n  held .* restore %-%-release %-%-addr", text)
+    c.flags = {}
+    c:start "n1"
+    expect_held()
+
+    must("snapshot", "--wait")
+    c:join("n3", "n1")
+    c:wait_for_members("n1", "n1 voter, n3 learner")
+    c:kill "n1"
+    c:start "n1"
+    expect_held()
+    must("restore", backup, "--yes")
+    expect_held()
+    must("restore", "--release")
+    expect_payment()
+  end)
+
+  cluster.it("does not follow the recovery of an app without work", function()
+    c = cluster.started { nodes = 2 }
+    c:kill "n2"
+    recover "n1"
+    cluster.eventually("nothing is held", function() return status().work_held == false end)
+    must("deploy", folder .. "/app", "--yes", "--force")
+    must("repl", "-e", "push {}")
+    expect_payment()
+  end)
+
+  cluster.it("marks every kind of log entry, so that no timer takes work", function()
+    shell.write_files(folder .. "/sweeper", { ["fsm.lua"] = SWEEPER })
+    c = cluster.started { nodes = 1, app = folder .. "/sweeper" }
+    must("repl", "-e", "fill {}")
+    must("backup", folder .. "/sweeper.backup")
+    c:close()
+
+    -- This cluster has no level until the restore is applied.
+    start_empty { nodes = 2 }
+    local restored = json.decode(
+      must("restore", folder .. "/sweeper.backup", "--yes", "--json"):match "\n?({.*})"
+    ).index
+    must("member", "label", "n1", "rack=a")
+    must("member", "transfer")
+    must("config", "set", "session_timeout_ms=99000", "--experimental")
+    c:kill "n2"
+    recover "n1"
+    c:kill "n1"
+    c:start "n1"
+    c:leader()
+    assert.equal("false\n", must("repl", "-e", "has_taken {}"))
+    c:kill "n1"
+
+    local data <close>, types, unmarked = folders.open(c.nodes.n1.data), {}, {}
+    data:entries(restored + 1, data:about().last_entry, function(entry)
+      types[entry.type] = true
+      if entry.bytes:byte(FLAGS_AT) & WORK_HELD == 0 then table.insert(unmarked, entry.type) end
+    end, false, true)
+    assert.same({}, unmarked)
+    assert.is_true(types.noop and types.configuration and types.settings)
+  end)
+
+  -- Returns the path of a backup with two orders, whose timeouts and reminders are due in an hour.
+  local function back_up_shop(program)
+    shell.write_files(folder .. "/shop", { ["fsm.lua"] = SHOP })
+    c = cluster.started {
+      nodes = 1,
+      app = folder .. "/shop",
+      wrap = function(_, _, _, arguments) return program, arguments end,
+    }
+    for _, id in ipairs { "a", "b" } do
+      local order = { id = id, wait_ms = 3600000, address = "ann@example.com" }
+      assert.equal(200, c:http("n1", "POST", "/v1/command/buy", json.encode(order)).status)
+    end
+    local path = folder .. "/shop.backup"
+    os.remove(path)
+    expect.exit(0, run_with(program, "backup", path))
+    c:close()
+    return path
+  end
+
+  local function start_later()
+    c = cluster.new { nodes = 1, app = false, wrap = shim.wrap }
+    shim.set(c, "n1", { clock_ms = 7200000 })
+    c:launch()
+    c:leader()
+  end
+
+  local function expect_only_b_refunded()
+    must("repl", "-e", 'flows.signal { id = "a", name = "shipped" }')
+    local function orders()
+      return json.decode(c:http("n1", "POST", "/v1/query/orders", "{}").body)
+    end
+    assert.same({ a = "shipped", b = "new" }, orders())
+    must("restore", "--release")
+    cluster.eventually("b times out", function() return orders().b == "refunded" end)
+    assert.equal("shipped", orders().a)
+  end
+
+  cluster.it("lets no workflow time out, and previews the app's own timers", function()
+    local path = back_up_shop(cluster.program)
+    start_later()
+    local text = must("restore", path, "--yes")
+    assert.matches("timeouts: 2 sleeps or timeouts of flows %(2 overdue%) will wait", text)
+    assert.matches("2 timers of remind changed this:\n +%+ reminded +<text #%d>\n", text)
+    assert.matches("jobs.counts%(%).pushed +0 %-> 2", text)
+    assert.not_matches("example.com", text)
+    assert.not_matches("fix_app", expect.exit(1, run "health"))
+    expect_only_b_refunded()
+  end)
+
   cluster.it("does not change what a command does at level 6, which 1.1.0 also runs", function()
     shell.write_files(folder .. "/nested", { ["fsm.lua"] = NESTED })
     c =
@@ -233,6 +398,17 @@ describe("the hold after a restore", function()
     start_empty { nodes = 1, flags = { "--initial-level=6" } }
     expect.exit(0, run_with(programs.of_commit(old_commit), "restore", backup, "--yes"))
     expect_held()
+  end)
+
+  cluster.it("needs --app for the timeouts of an older workflows module", function()
+    local path = back_up_shop(programs.of_commit(old_commit))
+    start_later()
+    assert.matches(
+      "nothing was sent: 2 sleeps.*add %-%-app",
+      expect.exit(1, run("restore", path, "--yes"))
+    )
+    must("restore", path, "--yes", "--app", folder .. "/shop")
+    expect_only_b_refunded()
   end)
 
   cluster.it("covers an app of 1.1.0 that has only external workers", function()
