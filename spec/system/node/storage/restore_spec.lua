@@ -170,6 +170,7 @@ describe("fences and revisions", function()
       c:kill("n1", "n2")
       expect.exit(0, moonclave("repair", "recover", c.nodes.n3.data, "--yes"))
       c:start "n3"
+      expect.exit(0, moonclave("restore", "--release", "--addr", c:address "n3"))
       cluster.remove(c.nodes.n1.data)
       c:join("n1", "n3")
       cluster.eventually("n1 is ready", function() return c:ready "n1" end)
