@@ -1,13 +1,15 @@
 // A form for each query and command, made from GET /v1/app. The parts of the address are the kind and the name.
 import { $, badge, clock, coloured, h, link, millis, show } from "./dom.js";
 import { ask, follow, lacks, mayBeApplied, parse, settles, sleep } from "./http.js";
-import { root, token } from "./session.js";
+import { marked, newId, root, storageKey, token } from "./session.js";
 
 const SHOWN = 200000; // characters of a result
 const EMPTY = '""'; // what to type for the empty string, since an empty field leaves its argument out
-// The text of the fields, and the key of each command whose outcome is unknown. These outlast a deploy, which draws the
-// form again, but every visit begins with a fresh form: an option such as `force` was meant for the previous workflow.
-let draft = {};
+// The tab's storage has the drafts of the forms, and the key of each command whose outcome is unknown. A draft belongs to
+// an entry of the history, so Back, a reload and a deploy keep it. A new visit begins with a fresh form, because an option
+// such as `force` was meant for the previous workflow.
+const DRAFTS = storageKey("drafts"), UNSETTLED = storageKey("unsettled"), DRAFTS_MAX = 50;
+let suggestion;
 let outage = false;
 let showWatched = null; // shows the outcome of the watched query again, while its stream is open
 
@@ -32,7 +34,8 @@ export async function open([kind, name], signal) {
   const modules = Object.keys(app.modules ?? {}).sort();
   const callsOf = module => calls.filter(([, one]) => modules.find(its => one.startsWith(`${its}.`)) === module);
   const isCurrent = ([its, one]) => its === kind && one === name;
-  if (!calls.some(isCurrent)) [kind, name] = callsOf()[0] ?? calls[0] ?? [];
+  const isNamed = calls.some(isCurrent);
+  if (!isNamed) [kind, name] = callsOf()[0] ?? calls[0] ?? [];
   const links = list => Object.entries({ query: "Queries", command: "Commands" }).map(([its, heading]) => {
     const some = list.filter(call => call[0] === its);
     return some.length > 0 && [h("h2", {}, heading),
@@ -43,6 +46,8 @@ export async function open([kind, name], signal) {
     h("details", { open: callsOf(module).some(isCurrent) }, h("summary", {}, `Module ${module}`), links(callsOf(module)))));
   if (!kind) return show($("call"), "This node has no queries or commands yet.");
   form(app, kind, name, signal);
+  const { top } = $("call").getBoundingClientRect(); // On a phone, the form is below all the names.
+  if (isNamed && (top < 0 || top > innerHeight / 3)) $("call").scrollIntoView();
   if (chosen) $("call").querySelector("input, select, button").focus();
 }
 
@@ -57,10 +62,28 @@ function showRoutes(rules) {
 
 // Fills some fields of the form at `hash`, which the operator is about to open from the workflow at `back`.
 export function suggest(hash, fields, back) {
-  draft = { hash, back, typed: new Map(Object.entries(fields)), unsettled: new Map() };
+  suggestion = { hash, back, typed: Object.entries(fields) };
 }
 
-addEventListener("hashchange", () => draft.hash === location.hash || (draft = {}));
+addEventListener("hashchange", () => suggestion?.hash === location.hash || (suggestion = null));
+
+const stored = name => new Map(JSON.parse(sessionStorage.getItem(name)));
+
+// Sets an entry of a stored map, or deletes it if `value` is undefined. The `max` newest entries stay.
+function store(name, key, value, max = Infinity) {
+  const map = stored(name);
+  map.delete(key);
+  if (value !== undefined) map.set(key, value);
+  sessionStorage.setItem(name, JSON.stringify([...map].slice(-max)));
+}
+
+// Returns the id and the draft of the current entry of the history.
+function currentDraft(path) {
+  if (!history.state?.draft) history.replaceState(marked({ draft: newId() }), "");
+  const id = history.state.draft, kept = stored(DRAFTS).get(id), suggested = suggestion;
+  suggestion = null;
+  return [id, kept?.path === path ? kept : suggested ?? {}];
+}
 
 function report(outcome, value) {
   const text = JSON.stringify(value, null, 2) ?? "";
@@ -68,10 +91,11 @@ function report(outcome, value) {
   show($("result"), coloured(text.slice(0, SHOWN)), text.length > SHOWN && "\n… the rest is not shown");
 }
 
+const unknown = () => [badge("warn", "Unknown"), " The command may have been applied. ",
+  "Running it again in this tab, with the same arguments, does not apply it twice."];
+
 function fail(error) {
-  const unknown = [badge("warn", "Unknown"), " The command may have been applied. ",
-    "Running it again from this form, with the same arguments, does not apply it twice."];
-  report(error.isUnknown ? unknown : badge("bad", error.status ? `Error ${error.status}` : "Error"), error.error);
+  report(error.isUnknown ? unknown() : badge("bad", error.status ? `Error ${error.status}` : "Error"), error.error);
   if (!error.error) show($("result"), error.message);
 }
 
@@ -122,10 +146,10 @@ function form(app, kind, name, signal) {
     field(argument, types.get(argument), isRequired(types.get(argument))));
   const raw = h("textarea", { rows: 3, "aria-label": "Arguments as JSON" }, "{}"), curl = h("pre.soft");
   const run = h("button.primary", { disabled: !!rejection }, "Run"), watch = h("button", {}, "Watch");
-  if (draft.hash !== location.hash || draft.path && draft.path !== path) suggest(location.hash, {});
-  const { typed, unsettled, back } = Object.assign(draft, { path });
+  const [draftId, { typed, text, back }] = currentDraft(path), inputs = offersUser ? [...fields, user] : fields;
+  const identity = () => JSON.stringify([path, raw.value, userHeader(user.input.value)]);
   const broken = h("p.bad", { id: "broken", role: "status" });
-  let stream, argumentsProblem;
+  let stream, argumentsProblem, isEditedAsText;
 
   function stop() {
     if (stream) show($("outcome"), "Stopped");
@@ -160,21 +184,19 @@ function form(app, kind, name, signal) {
   // With a key, a command is applied once even if the leader changes meanwhile. While its outcome is unknown, running
   // the same command again is a retry with the same key.
   async function once(body) {
-    const headers = userHeader(user.input.value), call = JSON.stringify([body, headers]), earlier = unsettled.get(call);
-    if (kind === "command") {
-      headers["idempotency-key"] = earlier ?? crypto.getRandomValues(new Uint32Array(4)).join("-");
-      unsettled.set(call, headers["idempotency-key"]);
-    }
+    const headers = userHeader(user.input.value), call = identity(), earlier = stored(UNSETTLED).get(call);
+    if (kind === "command") store(UNSETTLED, call, headers["idempotency-key"] = earlier ?? newId());
     const began = performance.now();
     report("Running…");
     const result = await ask(path, body, { headers }).catch(error => {
       error.isUnknown = kind === "command" && (earlier ? !settles(error) : mayBeApplied(error));
-      if (!error.isUnknown && !signal.aborted) unsettled.delete(call);
+      if (!error.isUnknown && !signal.aborted) store(UNSETTLED, call);
       throw error;
     });
     if (signal.aborted) return; // the operator has not seen the outcome
-    unsettled.delete(call);
-    report([`${millis(performance.now() - began)} `, badge("good", "Done")], result);
+    store(UNSETTLED, call);
+    report([`${millis(performance.now() - began)} `, badge("good", "Done"),
+      earlier && " This run and the one with an unknown outcome count as one."], result);
   }
 
   $("call").onsubmit = async event => {
@@ -190,14 +212,19 @@ function form(app, kind, name, signal) {
       if (!signal.aborted) fail(error);
     }
     run.ariaDisabled = null;
+    if (!signal.aborted) $("result").parentElement.scrollIntoView({ block: "nearest" });
   };
   $("call").oninput = event => {
     const filled = fields.filter(one => one.input.value !== "");
     const quoted = text => `'${text.replaceAll("'", "'\\''")}'`;
-    for (const one of [...fields, user]) typed.set(one.name, one.input.value);
-    if (event?.target === raw) {
+    if (stream) { // The result is that of other arguments, or of another user.
+      stop();
+      report("Stopped, because the form has changed");
+    }
+    if (event?.target !== user.input) isEditedAsText = event?.target === raw;
+    if (isEditedAsText) {
       argumentsProblem = complaint("The text of the arguments", raw.value);
-    } else if (event?.target !== user.input) {
+    } else {
       raw.value = `{${filled.map(one => `${JSON.stringify(one.name)}:${one.json()}`).join(",")}}`;
       argumentsProblem = filled.map(one => complaint(one.name, one.json())).find(Boolean);
     }
@@ -205,10 +232,14 @@ function form(app, kind, name, signal) {
     show(curl, `curl -d ${quoted(raw.value)} \\\n`, token && '  -H "Authorization: Bearer $TOKEN" \\\n',
       Object.entries(userHeader(user.input.value)).map(header => `  -H ${quoted(header.join(": "))} \\\n`),
       `  ${quoted(root + path)}`);
+    if (!run.ariaDisabled && stored(UNSETTLED).has(identity())) report(unknown());
+    store(DRAFTS, draftId, { path, back, typed: inputs.map(one => [one.name, one.input.value]),
+      text: isEditedAsText ? raw.value : undefined }, DRAFTS_MAX);
   };
   signal.onabort = stop;
-  for (const one of offersUser ? [...fields, user] : fields) one.input.value = typed.get(one.name) ?? "";
-  $("call").oninput();
+  for (const one of inputs) one.input.value = new Map(typed).get(one.name) ?? "";
+  raw.value = text ?? "";
+  $("call").oninput(text === undefined ? undefined : { target: raw });
   show($("call"), h("div.row", {}, h("h2", {}, name), badge(kind === "query" ? "accent" : "warn", kind),
     rule && h("small", {}, `access: ${describeRule(rule)}`)),
     h("p.soft", {}, app.about[kind][name].split("`").map((part, i) => i % 2 ? h("code", {}, part) : part || null)),
@@ -217,5 +248,5 @@ function form(app, kind, name, signal) {
       back && h("a", { href: back }, "Back to the workflow")),
     fields.some(one => one.takesText) &&
       h("small", {}, `An empty field is left out. Type ${EMPTY} for the empty string.`),
-    h("details", {}, h("summary.soft", {}, "Arguments as JSON"), raw), curl);
+    h("details", { open: isEditedAsText }, h("summary.soft", {}, "Arguments as JSON"), raw), curl);
 }

@@ -13,6 +13,7 @@ import * as stats from "./stats.js";
 import * as workflows from "./workflows.js";
 
 const SECTIONS = { overview, errors, state, sql, app, workflows, failures, events };
+const REMOVAL_MS = 60000; // A node that still responds this long after its removal has not stopped for that.
 let status, heardAt, visit;
 
 // The address is #/SECTION/PART/...?PARAMETERS, so that Back and a reload keep the place. Each section has
@@ -56,8 +57,16 @@ function showGone(error) {
   const others = status?.configuration.map(server => server.id)
     .filter(id => id !== status.id && overview.responds.get(id) !== false) ?? [];
   const isRejected = error.error || error.status < 500; // A proxy answers 502 or 504 for a dead node.
-  document.title = "No answer · Moonclave";
+  const removal = heardAt < overview.ownRemoval?.at + REMOVAL_MS && overview.ownRemoval;
+  document.title = `${removal.isDone ? "Removed" : "No answer"} · Moonclave`;
   app.update("No answer");
+  $("gone").classList.toggle("expected", !!removal);
+  if (removal) {
+    $("dialog").close();
+    return show($("gone"), h("h2", {}, name, removal.isDone ? " was removed from the cluster, and has stopped"
+      : " has stopped after you asked to remove it, as a removed node does"),
+    others.length > 0 && `To see the remaining members, open the dashboard of ${others.join(" or ")}.`);
+  }
   show($("gone"), h("h2", {}, name, isRejected ? ` rejects: ${error.message}` : " does not respond"),
     heardAt && `What you see is from ${clock(heardAt)}. `,
     others.length > 0 && `The cluster may be fine: open the dashboard of ${others.join(" or ")}. `,

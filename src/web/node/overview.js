@@ -2,7 +2,7 @@
 import { $, badge, bytes, facts, h, link, micros, millis, moment, number, short, show } from "./dom.js";
 import { SPAN_MS, chart } from "./chart.js";
 import { elections } from "./events.js";
-import { ask, lacks } from "./http.js";
+import { ask, lacks, mayBeApplied } from "./http.js";
 import * as traffic from "./traffic.js";
 import { modulesOf } from "./workflows.js";
 
@@ -20,6 +20,7 @@ const WORKFLOWS = { failing: "failing", suspended: "suspended", slow: "running",
 let own, members, failing, appHash, workflowModules = [];
 
 export const responds = new Map(); // by id, as last reported. Only a leader knows it of every member.
+export let ownRemoval; // the time `at` which the operator has asked here to remove this node, and whether that `isDone`
 
 // The overview is the same for every role, so it lacks the details of the app's problems. This fetches them.
 export async function details({ leader, node }) {
@@ -154,8 +155,16 @@ function order(title, given, fields) {
     const { action, ...body } = { ...given, ...Object.fromEntries(new FormData(event.target)) };
     confirm.ariaDisabled = true;
     show(problem);
-    await ask(`/v1/admin/${action}`, body)
-      .then(() => confirm.isConnected && $("dialog").close(), error => show(problem, error.message));
+    const removesSelf = action === "remove" && body.id === own.health.id;
+    if (removesSelf) ownRemoval = { at: Date.now() }; // The node may stop before it responds.
+    try {
+      await ask(`/v1/admin/${action}`, body);
+      if (removesSelf) ownRemoval = { at: Date.now(), isDone: true };
+      if (confirm.isConnected) $("dialog").close();
+    } catch (error) {
+      if (removesSelf && !mayBeApplied(error)) ownRemoval = null;
+      show(problem, mayBeApplied(error) && "Unknown: the change may have been made. ", error.message);
+    }
     confirm.ariaDisabled = null;
   }
   $("dialog").replaceChildren(h("form.padded", { onsubmit, autocomplete: "off" }, h("h1", { id: "question" }, title), fields, problem,
@@ -173,7 +182,8 @@ function manage(id) {
     role === "voter" ? choice("demote", "Demote it to a learner", "The node keeps its copy, and is pinned as a learner.")
       : choice("promote", "Promote it to a voter", "The node is pinned as a voter, and votes once it has caught up."),
     pin && choice("unpin", "Release its pin", "The membership policy decides its role again."),
-    choice("remove", "Remove it from the cluster", "The node stops."),
+    choice("remove", "Remove it from the cluster",
+      id === own.health.id ? "The node stops, and so does this dashboard, which it serves." : "The node stops."),
   ]);
 }
 

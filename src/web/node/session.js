@@ -26,7 +26,8 @@ export const ending = requests.signal;
 /** Why the node has rejected the token of the previous session, or null. */
 export const rejection = sessionStorage.getItem(REJECTION);
 
-const newId = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
+/** Returns a random text, for an id or an idempotency key. */
+export const newId = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
 
 /** Deletes all that this dashboard keeps in the tab's storage. */
 export function forget() {

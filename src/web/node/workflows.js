@@ -106,7 +106,7 @@ async function askRun(id) {
 
 function advice(run, commands) {
   const calls = run.waits.filter(wait => wait.key);
-  if (run.ended) return commands.includes("retry") && "A retry starts this workflow again with new idempotency keys, " +
+  if (run.ended) return commands.includes("rerun") && "A rerun starts this workflow again with new idempotency keys, " +
     "so it repeats any effect that was not compensated. Signals that it has received must be sent again.";
   if (calls.some(wait => wait.kind === "compensation" && wait.failure)) return "The compensation is tried again by " +
     "itself. If it cannot succeed, do its work by hand, and retry with skip to leave it out.";
@@ -115,13 +115,14 @@ function advice(run, commands) {
 }
 
 function showRun([run, children]) {
-  const commands = run.status === "done" || run.ended && run.parent ? ["delete"] : run.ended ? ["retry", "delete"]
+  const commands = run.ended ? run.status === "done" || run.parent || !run.revision ? ["delete"] : ["rerun", "delete"]
     : run.cancelling || run.error ? ["cancel", "retry"] : ["signal", "cancel", "retry"];
   const part = (name, ...body) => h("div", {}, h("small", {}, name), body);
   $("run").onclick = ({ target }) => { // the links lead to the commands' forms
     const name = commands.find(name => target.hash === link("app", "command", `${module}.${name}`));
-    const awaited = name === "signal" && run.waits.find(wait => wait.kind === "wait");
-    if (name) suggest(target.hash, { id: run.id, ...awaited && { name: awaited.name } }, location.hash);
+    const awaited = run.waits.find(wait => name === "signal" && wait.kind === "wait");
+    // The module rejects a decision if the workflow has changed since this page has shown it.
+    if (name) suggest(target.hash, { id: run.id, if_revision: run.revision, name: awaited?.name }, location.hash);
   };
   show($("run"), h("a", { href: address(trail, module, status) }, "Back to the list"),
     h("div.card.padded", {},

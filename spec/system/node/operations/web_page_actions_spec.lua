@@ -21,6 +21,8 @@ function fsm.commands.begin(_, _, ctx)
 end
 function fsm.commands.work(state) assert(state.is_mended, "out of order") end
 function fsm.commands.mend(state) state.is_mended = true end
+fsm.declare.me = { access = "public" }
+function fsm.queries.me(_, _, ctx) return ctx.user and ctx.user.id end
 function fsm.queries.kind(_, args) return type(args.value) end
 return fsm
 ]]
@@ -90,7 +92,7 @@ describe("the dashboard's forms and buttons #extra", function()
         open("#/workflows/flows/all/" .. id, "#run", "^Back to the list " .. id)
         page:choose(command)
         page:sees("#call", ('"id":"%s"'):format(id))
-        assert.equal(('{"id":"%s"}'):format(id), arguments())
+        assert.matches(('^{"id":"%s","if_revision":"%%x+"}$'):format(id), arguments())
         page:reach(option)
         page:eval 'document.activeElement.value = "true", call.oninput()'
         assert.matches(option, arguments())
@@ -161,6 +163,88 @@ describe("the dashboard's forms and buttons #extra", function()
     run "Error 409"
     run "Error 409"
     assert.equal("4", keys())
+  end)
+
+  local function reload()
+    page:eval "window.isOld = true"
+    page:call("Page.reload", "")
+    cluster.eventually(
+      "the page is new",
+      function() return page:eval "!window.isOld" == "true" end
+    )
+    page:sees("#call", "command")
+    page:eval(SPY)
+  end
+
+  cluster.it(
+    "keep the key of an unknown outcome after Back, a reload and a new visit",
+    function()
+      local function back()
+        page:choose "State"
+        page:sees("#items", "count")
+        page:eval "history.back()"
+        page:sees("#call", "^pay command")
+      end
+      for _, leave in ipairs { back, reload, open_pay } do
+        open_pay()
+        run "Done"
+        local count = tonumber(page:eval "result.innerText")
+        page:eval 'faults.push("lost")'
+        run "may have been applied"
+        leave()
+        run "Done"
+        assert.equal(count + 1, tonumber(page:eval "result.innerText"))
+      end
+    end
+  )
+
+  cluster.it("keep their fields and their text after a reload", function()
+    open("#/workflows/flows/all/a", "#run", "^Back to the list a")
+    page:choose "Retry"
+    page:sees("#call", '"id":"a"')
+    local before = arguments()
+    reload()
+    assert.equal(before, arguments())
+    page:sees("#call", "Back to the workflow")
+
+    page:click "#call summary"
+    page:reach "Arguments as JSON"
+    page:eval 'document.querySelector("#call textarea").select()'
+    page:type '{"name":"order"}'
+    reload()
+    assert.equal('{"name":"order"}', arguments())
+  end)
+
+  cluster.it("stop watching a query when its user or an argument changes", function()
+    for name, field in pairs { me = "Call as user", kind = "value" } do
+      open("#/app/query/" .. name, "#call", "^" .. name .. " query")
+      page:reach(field)
+      page:type "ann"
+      page:choose "Watch"
+      page:sees("#outcome", "Live$")
+      page:reach(field)
+      page:type "bob"
+      assert.not_matches("Live", page:eval "outcome.innerText")
+      assert.equal("", page:eval "result.innerText")
+    end
+  end)
+
+  cluster.it("are on the screen of a phone, and so is their outcome", function()
+    local function is_on_screen(selector)
+      local test = "(({ top, bottom }) => top >= 0 && bottom <= innerHeight)"
+      return page:eval(
+        ("%s(document.querySelector(%q).getBoundingClientRect())"):format(test, selector)
+      )
+    end
+    page:resize(390, 600)
+    open("#/workflows/flows/all/a", "#run", "^Back to the list a")
+    page:click '#run [href$="retry"]'
+    page:sees("#call", '"id":"a"')
+    local shows_form = is_on_screen "#call input"
+    run "Done"
+    local shows_outcome = is_on_screen "#outcome"
+    page:resize(1280, 900)
+    assert.same({ "true", "true" }, { shows_form, shows_outcome })
   end)
 
   cluster.it("send JSON as it was typed", function()

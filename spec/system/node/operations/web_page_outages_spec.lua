@@ -142,4 +142,18 @@ describe("the dashboard #extra", function()
     page:sees("#gone", "open the dashboard of n%d%.")
     assert.not_matches(other, page:eval "gone.innerText")
   end)
+
+  cluster.it("does not report the removal of its own node as an outage", function()
+    c:launch(other)
+    c:start(own)
+    page:new_tab()
+    sign_in(directly "#/overview")
+    page:sees("#health", "3 of 3 voters")
+    page:choose("Manage " .. own)
+    page:click "[value=remove]"
+    page:choose "Confirm"
+    page:sees("#gone", "open the dashboard of n%d or n%d")
+    assert.matches("removed", page:eval "gone.innerText")
+    assert.equal("false", page:eval "dialog.open")
+  end)
 end)

@@ -91,7 +91,8 @@ describe("the dashboard #extra", function()
     for id in text:gmatch '{"id":(%d+),"url"' do
       ids[#ids + 1] = id
     end
-    return ids, text:match '"currentIndex":(%d+)' + 1
+    local index = text:match '"currentIndex":(%d+)' -- It may be missing during a navigation.
+    return ids, index and index + 1
   end
 
   -- Goes to an entry, and waits until the page has drawn it for the operator `name`.

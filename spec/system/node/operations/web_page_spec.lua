@@ -489,7 +489,7 @@ describe("the dashboard #extra", function()
     end, app)
   end)
 
-  cluster.it("asks again if a dismissal would compensate more than it has named", function()
+  cluster.it("asks again if a dismissal would leave more than it has named", function()
     local app = [[
       local fsm = require "moonclave.fsm" { version = 1 }
       local flows = fsm.use("flows", require "moonclave.workflows")
@@ -514,12 +514,10 @@ describe("the dashboard #extra", function()
         return questions.push(text);
       }]]):format(token "operate"))
       page:choose "Dismiss all"
-      page:sees("#failures-outcome", "Dismissed 2 items")
+      page:sees("#failures-outcome", "Dismissed 0 items. 2 items left")
+      page:sees("#failed", "^a .*Not dismissed: .*flows.cancel.* b .*Not dismissed")
       assert.equal("2", page:eval "questions.length")
-      assert.matches(
-        "1 item .*compensations.*2 items .*compensations",
-        page:eval "questions.join()"
-      )
+      assert.matches("and leave 1.*and leave 2", page:eval "questions.join()")
     end, app)
   end)
 
