@@ -298,8 +298,12 @@ local WORKFLOWS = {
   },
   {
     'retry{ id = "w1" }',
-    "resume a suspended workflow, or restart a failed or cancelled one with new idempotency "
-      .. "keys, once its listed calls are dismissed; skip = true skips a compensation that fails",
+    "resume a suspended workflow; skip = true skips a compensation that has failed",
+  },
+  {
+    'rerun{ id = "w1" }',
+    "start a failed or cancelled workflow again with new idempotency keys, once its listed calls "
+      .. "are dismissed",
   },
 }
 

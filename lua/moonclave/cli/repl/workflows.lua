@@ -1,6 +1,6 @@
 -- Displays workflows in the REPL. The functions are those of the app's module, and return its
--- results unchanged; this file only formats the results. `app` is the result of the RPC method
--- `app`.
+-- results unchanged. At a terminal, a decision about a workflow that was displayed applies only to
+-- the revision that was displayed. `app` is the result of the RPC method `app`.
 local collections = require "moonclave.base.collections"
 local format = require "moonclave.base.format"
 local printer = require "moonclave.base.printer"
@@ -8,6 +8,7 @@ local printer = require "moonclave.base.printer"
 local M = {}
 
 local IDS_MAX = 100 -- the most ids that Tab offers
+local DECISIONS = { cancel = true, rerun = true, retry = true }
 local APP_S = 2.0 -- how long to wait for the app's lines; then the last known ones are shown
 
 ---Returns the sorted names of the app's modules whose kind is "workflows".
@@ -186,35 +187,61 @@ end
 -- ---- the functions ----
 
 -- Replaces functions[name] by a function whose result is shown as
--- `text(app, arguments, result, style)`.
-local function show_as(session, functions, name, text)
+-- `text(app, arguments, result, style)`. `seen` gets the revision of each workflow that is shown.
+local function show_as(session, functions, name, seen, text)
   local call = functions[name]
   functions[name] = function(...)
     local arguments, result = ..., call(...)
     local app = session:ask_app { timeout = APP_S } -- a deploy may just have moved the lines
-    session:hint(
-      result,
-      { text = function(value, style) return text(app, arguments or {}, value, style) end }
-    )
+    local runs = result.workflows or { result }
+    for _, run in ipairs(runs) do
+      seen[run.id] = nil
+    end
+
+    local function show(value, style)
+      for _, run in ipairs(session.style.whole and {} or runs) do
+        seen[run.id] = { revision = run.revision }
+      end
+      return text(app, arguments or {}, value, style)
+    end
+    session:hint(result, { text = show })
     return result
   end
 end
 
--- Changes the functions in env.query.
+-- Lets a decision pass the revision that was shown. The reply to a command shows a newer status, so
+-- after one, only a repetition of that command still passes the revision.
+local function guard(functions, name, own, seen)
+  local call = functions[name]
+  functions[name] = call
+    and function(...)
+      local given, options = ...
+      local shown = type(given) == "table" and seen[given.id]
+      if not shown then return call(...) end
+
+      local command = ("%s %s %s"):format(own, given.skip, given.force)
+      if DECISIONS[own] and (shown.command or command) == command then
+        given = collections.merge({ if_revision = shown.revision }, given)
+      end
+      local result = call(given, options)
+      shown.command = command
+      return result
+    end
+end
+
+-- Changes the functions in env.query and env.command.
 function M.install(session, env, app)
+  session.seen_workflows = session.seen_workflows or {}
   for _, module in ipairs(M.modules(app)) do
-    show_as(
-      session,
-      env.query,
-      module .. ".list",
-      function(...) return list_text(module, ...) end
-    )
-    show_as(
-      session,
-      env.query,
-      module .. ".get",
-      function(...) return run_text(module, ...) end
-    )
+    local seen = session.seen_workflows[module] or {}
+    session.seen_workflows[module] = seen
+    for own, text in pairs { list = list_text, get = run_text } do
+      local function text_of(...) return text(module, ...) end
+      show_as(session, env.query, module .. "." .. own, seen, text_of)
+    end
+    for _, own in ipairs { "cancel", "rerun", "retry", "signal", "start" } do
+      guard(env.command, module .. "." .. own, own, seen)
+    end
   end
 end
 

@@ -529,7 +529,21 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
           .. "\n1 +now +%- +done +%d+\n2 +wait +answer +done"
       )
       shows('flows.cancel{ id = "a01" }.status', '\n"cancelled"')
+      shows('flows.retry{ id = "a01" }', "has ended %(cancelled%): flows.rerun starts it again")
       shows('flows.rerun{ id = "a01" }.status', '\n"running"')
+
+      -- Somebody else changes the workflow after the REPL has displayed it.
+      shows('flows.get{ id = "a02" }', "a02: ask, version 1, running")
+      c:http(
+        "n1",
+        "POST",
+        "/v1/command/flows.signal",
+        '{"id":"a02","name":"answer","value":{}}'
+      )
+      shows('flows.cancel{ id = "a02" }', "a02 has changed since you saw it")
+      shows('flows.get{ id = "a02" }', "a02: ask, version 1, suspended")
+      shows('flows.cancel{ id = "a02", force = true }', 'status = "cancelled"')
+      shows('flows.rerun{ id = "a02" }.id', '\n"a02"')
       shows('flows.start{ id = "poll", name = "survey" }', 'status = "running"')
       shows(
         'flows.get{ id = "poll" }',
@@ -538,7 +552,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
       shows("flows.cancel", "force = boolean, id = bytes.*\nStops a workflow")
       shows('help "flows"', 'flows.retry{ id = "w1" }')
       screen:type "live flows.counts{}\n"
-      screen:expect "suspended = 1"
+      screen:expect "suspended = 2"
     end)
   end)
 
