@@ -23,6 +23,10 @@ local function date(ms) return ms and os.date("!%FT%TZ", ms // 1000) end
 -- A warning may quote users' data, whose control characters must not reach the terminal.
 local function printable(text) return text:find "%c" and printer.quote(text) or text end
 
+local function is_workflows(cluster, kind)
+  return (cluster:rpc "app".kinds or {})[kind] == "workflows"
+end
+
 -- ---- listing ----
 
 -- Returns the command line for a kind, followed by these words.
@@ -91,7 +95,12 @@ local function list_items(cluster, options)
       command_for(options[1], words)
     )
   end
-  if result.items[1] and not UNTIL_CORRECTED[options[1]:match "^(%l+):"] then
+  local has_open = false -- The entry of a workflow that has ended has advice of its own.
+  for _, item in ipairs(result.items) do
+    has_open = has_open or not item.failed
+  end
+  local may_retry = has_open or result.items[1] and not is_workflows(cluster, options[1])
+  if may_retry and not UNTIL_CORRECTED[options[1]:match "^(%l+):"] then
     local text = "Correct the data (see `%s help exec`), or the app with `%s deploy APP`."
     lines[#lines + 1] = text:format(arg[0], arg[0])
     lines[#lines + 1] = ("Then %s runs the work again."):format(
@@ -185,10 +194,6 @@ local function chosen_items(cluster, options)
     end
   until not page.after or not (options.all or next(chosen))
   return items
-end
-
-local function is_workflows(cluster, kind)
-  return (cluster:rpc "app".kinds or {})[kind] == "workflows"
 end
 
 -- An app keeps its modules until its next deploy. Up to 1.2.0, the workflows module cancels a
