@@ -163,6 +163,11 @@ describe("an order whose refund is declined #extra", function()
     page:sees("#call", ('"id":"%s"'):format(id))
   end
 
+  local function press(action)
+    page:sees("#failures:not([aria-busy])", "Failures")
+    page:click(("#failed [data-action=%s]"):format(action))
+  end
+
   -- Returns whether the command was "Done", or met an "Error".
   local function run()
     page:click "#call .primary"
@@ -208,7 +213,7 @@ describe("an order whose refund is declined #extra", function()
     open("#/failures/flows", "#failed", "^row ")
     local refunds = service.counts["/refunds"]
     local function retry()
-      page:click "#failed [data-action=retry]"
+      press "retry"
       cluster.eventually("a refund", function() return service.counts["/refunds"] > refunds end)
       await("row", service.declined and '"status":"suspended"' or '"status":"cancelled"')
       refunds = refunds + 1
@@ -225,7 +230,7 @@ describe("an order whose refund is declined #extra", function()
     retry()
     page:sees("#failed", "Retry Dismiss Unknown: this may have been retried")
     service.declined = nil
-    page:click "#failed [data-action=retry]" -- This repeats the request, and not the refund.
+    press "retry" -- This repeats the request, and not the refund.
     page:sees("#failed", "Retried at [%d:]+, but listed as failed")
     assert.equal(refunds, service.counts["/refunds"])
 
@@ -248,9 +253,9 @@ describe("an order whose refund is declined #extra", function()
     suspend "changed"
     open("#/failures/flows", "#failed", "^changed ")
     send("flows.retry", "changed", ',"skip":true')
-    page:click "#failed [data-action=dismiss]"
+    press "dismiss"
     page:sees("#failed", "was skipped.*Not dismissed: The item has changed")
-    page:click "#failed [data-action=dismiss]"
+    press "dismiss"
     page:sees("#failed", "Dismissed at")
     assert.same({}, page.errors)
   end)

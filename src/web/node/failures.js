@@ -12,7 +12,7 @@ const DONE = { retry: "Retried", dismiss: "Dismissed" };
 const AGAIN = " Pressing the button again does not do it twice.";
 // The visit has the `kind`, the page's `from`, `rows` and `after`, and the `signal` that ends it. `outcomes` has the
 // outcome of the last action by item, and `unsettled` the key of each request whose outcome is unknown.
-let visit, isBusy;
+let visit;
 
 const idOf = item => JSON.stringify(item.id);
 const time = ms => ms && `${new Date(ms).toLocaleDateString("sv")} ${clock(ms)}`;
@@ -206,7 +206,7 @@ async function keepChecking(own) {
   for (const ms of CHECKS_MS) {
     await sleep(ms);
     if (own.signal.aborted || own.checks !== mine) return;
-    if (!isBusy) await check(own);
+    if (!$("failures").ariaBusy) await check(own);
   }
 }
 
@@ -220,8 +220,8 @@ export function open([kind], signal, parameters) {
 
 $("failures").onclick = async event => {
   const { action, position } = event.target.dataset;
-  if (!action || isBusy) return;
+  if (!action || $("failures").ariaBusy) return;
   if (action === "next") return go(link("failures", visit.kind) + suffix([["after", String(visit.after)]]));
-  isBusy = true;
-  await change(visit, action, visit.rows[position]).finally(() => isBusy = false);
+  $("failures").ariaBusy = true;
+  await change(visit, action, visit.rows[position]).finally(() => $("failures").ariaBusy = null);
 };
