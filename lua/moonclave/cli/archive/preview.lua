@@ -47,12 +47,12 @@ local function default_api(machine, bundle)
 end
 
 -- Returns the names of the modules that hand out work to external workers, and the commands of the
--- overdue timers that may push a job to one of them.
+-- overdue timers that may push a job to a queue of 1.2.0 or earlier, which has no query `list`.
 local function find_workers(names, timers)
   local commands, workers = collections.set(names.commands), fsm.array(work_modules(names))
-  local pushers, has_queue = fsm.array {}, false
+  local pushers, queries, has_queue = fsm.array {}, collections.set(names.queries), false
   for _, module in ipairs(workers) do
-    has_queue = has_queue or commands[module .. ".push"]
+    has_queue = has_queue or commands[module .. ".push"] and not queries[module .. ".list"]
   end
 
   -- A queue's own timers only make its existing jobs ready.
@@ -255,7 +255,8 @@ function M.lines(preview)
     note_names(
       (
         "warning:  any job that the overdue timers of %s push gets a new idempotency key, so other "
-        .. "services cannot tell that it is a duplicate"
+        .. "services cannot tell that it is a duplicate. To keep the keys, restore with --app and "
+        .. "the current modules"
       ):format(table.concat(preview.new_keys, ", "))
     )
   end

@@ -148,7 +148,7 @@ describe("the hold after a restore", function()
     function()
       start_empty { nodes = 3 }
       local text = must("restore", backup, "--yes")
-      assert.matches("timers of due push gets a new idempotency key", text)
+      assert.not_matches("gets a new idempotency key", text)
       assert.matches("\nhold: [^\n]*external workers will wait", text)
       assert.matches("\nheld: [^\n]*restore %-%-release", text)
       expect_held()
