@@ -310,7 +310,7 @@ return {
     dismiss_workflow "Impatient",
     signal("Guardian", "Go"),
     finished("Guardian", "done"),
-    { "flows.retry", { id = "Resumed" } },
+    { "flows.rerun", { id = "Resumed" } },
     signal("Resumed", "Go"),
     finished("Resumed", 5),
     { "$failures.retry", { kind = "cron", id = "Missed" }, gives = ONE_RESOLVED },
