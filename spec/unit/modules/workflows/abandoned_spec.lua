@@ -80,7 +80,7 @@ local function assert_is_listed(call)
   assert.same({ "debit credit", 1 }, { app:notes(), #items })
   assert.matches(("pay (key %s)"):format(call.key), items[1].error, 1, true)
   assert.not_matches("expected_errors", items[1].error)
-  assert.matches("harmless, give the call the option compensation = false", items[1].error)
+  assert.matches("a call has no compensation: check its effect", items[1].error)
   return items[1]
 end
 
