@@ -1,6 +1,7 @@
 -- The module's review function: what a deploy, a removal or a restore means for the open workflows.
 local calls = require "moonclave.workflows.calls"
 local health = require "moonclave.runner.health"
+local runner = require "moonclave.runner.calls"
 
 local plural = health.plural
 
@@ -13,6 +14,8 @@ local EXHAUSTED = "the deploy does not resume %s, because an action has no attem
   .. "repeat those actions, run `moonclave failures %s --retry --all` afterwards"
 local UNSEEN = "%s of the action %s failed while the workflow was already suspended. A workflow "
   .. "whose action has no attempts left stays suspended: check `moonclave failures %s` afterwards"
+local ONLY_ATTEMPTS = "%s with attempts = 1 may have been made since the backup, and would be made "
+  .. "again. %s.cancel stops a workflow, and runs its compensations"
 local KEYS = "a repeated call keeps its idempotency key only if the code makes the same calls as "
   .. "before. Otherwise another service may execute the call twice"
 local FORGOTTEN = ". So may a start that a client repeats, with a chance of one in a million for "
@@ -111,6 +114,20 @@ function reviews.restore(state)
   }
 end
 
+-- A call with one attempt would not be recognised as repeated, even with its old key.
+local function review_release(world)
+  local waiting = new_group()
+  for call_key, call in pairs(world.state.calls) do
+    if runner.may_repeat_once(world, call) and not calls.is_held(world, call_key) then
+      add_to(waiting, call.id, runner.action_of(call))
+    end
+  end
+  local problem = problem_of(waiting, "only_attempts", "call", ONLY_ATTEMPTS, world.ctx.name)
+  problem.severity = "critical"
+  return { problem }
+end
+
 return function(world, occasion)
+  if occasion == "release" then return review_release(world) end
   return reviews[occasion] and reviews[occasion](world.state, world.ctx)
 end

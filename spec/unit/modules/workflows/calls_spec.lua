@@ -451,6 +451,15 @@ describe("an attempt", function()
     end
   end)
 
+  it("that is the only one stops the release of a hold while it waits", function()
+    for options, count in pairs { [ONCE] = 1, [TWICE] = false } do
+      local app = caller(options)
+      app:start "w"
+      app.fence_offset = 1 << 32
+      assert.equal(count or nil, (app:review "release".only_attempts or {}).count)
+    end
+  end)
+
   it("that is the only one waits a minute for a silent worker on the leader", function()
     local app = caller(ONCE)
     for _, id in ipairs { "late", "lost" } do
