@@ -1,13 +1,18 @@
--- Searches for effects that workflows forget. Each seed runs a random workflow, with children,
--- branches, timeouts, caught errors, restarts and signals, while requests get lost or arrive late,
--- and an operator cancels, retries, dismisses and deletes. It needs no cluster. The checks:
+-- Searches for effects that workflows forget or repeat. Each seed runs a random workflow, with
+-- children, races, timeouts, caught errors, restarts and signals, while requests get lost or arrive
+-- late. An operator cancels, reruns, deletes, dismisses one entry or all, restores backups and
+-- recovers. It needs no cluster, and itself tells the module when work is held. The checks:
 --
---   - Each charge or payout in the provider's books is finished (the workflow has returned its
---     receipt), is refunded once, or belongs to a workflow that `moonclave failures` lists.
+--   - Each charge, payout or debit is finished (the workflow has returned its receipt), is reversed
+--     once, or belongs to a workflow that `moonclave failures` lists. The exception is a call that
+--     a restored cluster cannot know, because only the discarded history has reached it.
+--   - The provider does no work under two keys, unless the restore's preview has said why.
+--   - No wait times out while work is held, and dismissing all entries cancels no workflow.
 --   - No workflow starts again before the operator has dismissed such an effect.
 --   - A signal that comes after its timeout is listed, and a retry delivers an unread one.
 --   - Nothing is listed without a reason. An *ordinary* workflow, whose calls all have a
---     compensation or are declared harmless, has none but an unread signal.
+--     compensation or are declared harmless, has none but an unread signal, or a step
+--     that a losing branch has left in effect.
 --   - After flows.delete, the state has none of the workflow's data. One that is listed for a
 --     rejected call must be dismissed first.
 --
@@ -37,7 +42,8 @@ local function new_bundle(release)
 
   -- The releases up to 1.1.0 cannot declare a call harmless.
   local folder <close> = shell.folder()
-  shell.write(folder.path .. "/fsm.lua", (source:gsub('"mail", node, false', '"mail", node')))
+  if release < "1.2" then source = source:gsub('"mail", node, false', '"mail", node') end
+  shell.write(folder.path .. "/fsm.lua", source)
   assert(releases.pin_modules(release, folder.path), "git lacks that release")
   return assert(machines.bundle(folder.path))
 end
@@ -81,7 +87,8 @@ local function count(seed, outcomes, world)
       add(met, name)
     end
   end
-  if world.program.is_ordinary and not world.audit:has_unread_signal() then
+  local has_reason = world.audit:has_unread_signal() or world.audit:has_kept_step()
+  if world.program.is_ordinary and not has_reason then
     add(ordinary, "played")
     if world.was_listed then add(ordinary, "listed") end
   end

@@ -72,7 +72,10 @@ function M.clear(world, after)
     local text = run.ended and run.steps and kept.unreversed(run)
     seen, bytes = seen + 1, bytes + runs.size(run)
     if text and is_declared(world, run, text) then unlist(world, run) end
-    if seen == BATCH or bytes > BATCH_BYTES then return M.schedule(world, id) end
+    if seen == BATCH or bytes > BATCH_BYTES then
+      M.schedule(world, id)
+      return
+    end
   end
 end
 

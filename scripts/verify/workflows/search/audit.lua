@@ -1,10 +1,13 @@
 -- Compares the provider's books with what the app and the operator were told. It knows only public
 -- answers of the module, and the log lines of fsm.lua.
+local collections = require "moonclave.base.collections"
 
 ---@class search.call
 ---@field action string
 ---@field workflows table<string, true> the ids of its workflow and of that workflow's ancestors
----@field is_reversible boolean it has a compensation once it has succeeded
+---@field works table<string, true> the steps of the program that have used its key
+---@field is_discarded? true it belongs to a history that a restore has discarded
+---@field is_restored? true it was unfinished in a restored backup
 ---@field is_declined? true in its first attempt, while the workflow was waiting for it
 ---@field is_of_closed_round? true a restart has dropped the compensations of its round
 ---@field is_before_retry? true it had not finished then, but a kept round may pass its receipt on
@@ -20,7 +23,12 @@
 ---@field ledger search.ledger
 ---@field order_id string
 ---@field has_closed_round? true
+---@field reruns integer
+---@field has_shown_keys? true the preview of a restore has said when keys change
+---@field has_open_debit? true
+---@field dismissed_texts string those of the items that the operator has dismissed
 ---@field calls table<string, search.call> by key: those that a worker has taken
+---@field restored table<string, true> the keys that were unfinished in a restored backup
 ---@field signals table<string, search.signal> by receipt: those that were accepted
 ---@field received table<string, true> the receipts that a workflow's code has seen
 ---@field final table<string, true> those of a finished order, or of a round that it has closed
@@ -38,7 +46,10 @@ function M.new(ledger, order_id)
   local audit = {
     ledger = ledger,
     order_id = order_id,
+    reruns = 0,
+    dismissed_texts = "",
     calls = {},
+    restored = {},
     signals = {},
     received = {},
     final = {},
@@ -66,6 +77,64 @@ function M:read_log(logged)
       end
     end
   end
+end
+
+---A worker has taken a call. Sets its `work`, which differs after each rerun of the order.
+---@param call { key: string, action: string, input: { work: integer? }, work: string? }
+---@param workflows table<string, true>
+function M:note_taken(call, workflows)
+  local known = self.calls[call.key]
+    or { action = call.action, workflows = workflows, works = {} }
+  known.is_discarded, known.is_restored = nil, known.is_restored or self.restored[call.key]
+  call.work = ("%d/%s"):format(self.reruns, call.input.work)
+  known.works[call.work] = true
+  self.calls[call.key] = known
+end
+
+-- The fields of the audit, and of each call, that describe the cluster's history.
+local OF_HISTORY =
+  { "signals", "received", "final", "timed_out", "statuses", "has_closed_round", "reruns" }
+local OF_CALL = { "is_discarded", "is_declined", "is_of_closed_round", "is_before_retry" }
+
+---@param value any
+---@return any
+local function copy(value)
+  if type(value) ~= "table" then return value end
+  local result = {}
+  for field, inner in pairs(value) do
+    result[field] = copy(inner)
+  end
+  return result
+end
+
+---Returns what M:return_to needs for a backup that is taken now.
+---@return table
+function M:history()
+  local history = { calls = copy(self.calls) }
+  for _, field in ipairs(OF_HISTORY) do
+    history[field] = copy(self[field])
+  end
+  return history
+end
+
+---A backup has been restored. The provider's books stay, and so does what the operator has settled.
+---@param history table
+---@param pending table<string, true> the keys of the backup's unfinished calls
+---@param review table<string, table> the problems in the preview, by their codes
+function M:return_to(history, pending, review)
+  for _, field in ipairs(OF_HISTORY) do
+    self[field] = copy(history[field])
+  end
+  for key, call in pairs(self.calls) do
+    for _, field in ipairs(OF_CALL) do
+      call[field] = (history.calls[key] or { is_discarded = true })[field]
+    end
+    if pending[key] then
+      call.is_discarded, call.is_restored = nil, true
+    end
+  end
+  collections.merge(self.restored, pending)
+  self.has_shown_keys = review.keys ~= nil or nil
 end
 
 ---The order has restarted, and has dropped the compensations of these receipts.
@@ -102,6 +171,7 @@ function M:is_of_order(item) return item.id == self.order_id or not self.statuse
 ---The operator has settled an item with the provider, and dismissed it.
 ---@param item { id: string, error: string }
 function M:dismiss(item)
+  self.dismissed_texts = self.dismissed_texts .. item.error
   for key, call in pairs(self.calls) do
     call.dismissed = call.dismissed == "listed" and "listed"
       or self:listing_in(item, key)
@@ -117,29 +187,16 @@ function M:note_retry()
   for _, effect in ipairs(self.ledger.effects) do
     local is_settled = effect.refunds > 0
       or self.final[effect.receipt]
-      or self:stays_by_rule(effect)
+      or self.calls[effect.key].is_discarded
     if not is_settled and not self.calls[effect.key].dismissed then
       self:complain("retried before an effect was settled: " .. effect.receipt)
     end
     if not self.final[effect.receipt] then self.calls[effect.key].is_before_retry = true end
   end
-  self.timed_out = {}
+  self.timed_out, self.reruns = {}, self.reruns + 1
   for receipt, signal in pairs(self.signals) do
     signal.is_retried = not (self.received[receipt] or signal.dismissed) or nil
   end
-end
-
--- The guide lets the completed steps of a losing branch stay in effect if they have a compensation
--- and the workflow succeeds.
----@param effect search.effect
----@return boolean
-function M:stays_by_rule(effect)
-  local call = self.calls[effect.key]
-  for id in pairs(call.workflows) do
-    local has_closed_round = id == self.order_id and call.is_of_closed_round
-    if self.statuses[id] ~= "done" and not has_closed_round then return false end
-  end
-  return call.is_reversible and self.received[effect.receipt] == true
 end
 
 ---@param effect search.effect
@@ -157,7 +214,7 @@ function M:outcome_of(effect, items)
   for _, item in ipairs(items) do
     outcome = outcome == "listed" and outcome or self:listing_in(item, effect.key) or outcome
   end
-  return outcome or self:stays_by_rule(effect) and "kept by a losing branch" or "lost"
+  return outcome or call.is_discarded and "left by a discarded history" or "lost"
 end
 
 ---@return boolean
@@ -166,6 +223,43 @@ function M:has_unread_signal()
     if signal.is_late or not self.received[receipt] then return true end
   end
   return false
+end
+
+---@param debits table<string, true> the receipts of those that were not credited
+function M:note_debits(debits)
+  for receipt in pairs(debits) do
+    self.has_open_debit = self.has_open_debit or not self.final[receipt] or nil
+  end
+end
+
+---Returns true if the order has ended without the result of a step that is still in effect.
+---@return boolean
+function M:has_kept_step()
+  for _, effect in ipairs(self.ledger.effects) do
+    local is_open = effect.refunds == 0 and not self.calls[effect.key].is_discarded
+    if is_open and not self.final[effect.receipt] then return true end
+  end
+  return self.has_open_debit == true
+end
+
+---Returns the outcome of each work that the provider has done under two keys. The preview says that
+---keys shift if the code makes other calls, and then one of the keys has stood for two works.
+---@return string[]
+function M:repetitions()
+  local outcomes, first_calls = {}, {}
+  for _, effect in ipairs(self.ledger.effects) do
+    local call, first = self.calls[effect.key], first_calls[effect.work]
+    if first then
+      local has_shifted = next(call.works, (next(call.works)))
+        or next(first.works, (next(first.works)))
+      outcomes[#outcomes + 1] = has_shifted
+          and self.has_shown_keys
+          and "repeated as the preview has said"
+        or "repeated under another key"
+    end
+    first_calls[effect.work] = call
+  end
+  return outcomes
 end
 
 -- Returns true if the operator has any reason to look at the order.
@@ -181,10 +275,15 @@ function M:may_be_listed()
       return true
     end
   end
-  return self.has_trouble or self:has_unread_signal()
+  return self.has_trouble or self:has_unread_signal() or self:has_kept_step()
 end
 
-local IS_WRONG = { lost = true, ["refunded twice"] = true, ["finished and refunded"] = true }
+local IS_WRONG = {
+  lost = true,
+  ["refunded twice"] = true,
+  ["finished and refunded"] = true,
+  ["repeated under another key"] = true,
+}
 
 ---Judges an order that has come to rest. Returns the outcomes of its effects and late signals.
 ---@param items { id: string, error: string }[] those that `failures` still lists
@@ -198,6 +297,14 @@ function M:close(items, was_listed)
       self:complain(("effect %s: %s"):format(outcomes[i], effect.receipt))
     end
   end
+
+  for _, outcome in ipairs(self:repetitions()) do
+    outcomes[#outcomes + 1] = outcome
+    if IS_WRONG[outcome] then self:complain("effect " .. outcome) end
+  end
+
+  local texts = self.dismissed_texts .. table.concat(collections.pluck(items, "error"))
+  if self.has_open_debit and not texts:find "debit %(step" then self:complain "debit lost" end
 
   for _, item in ipairs(items) do
     is_order_listed = is_order_listed or self:is_of_order(item)

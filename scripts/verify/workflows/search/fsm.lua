@@ -9,8 +9,16 @@ local CUSTOMER = "PERSONAL" -- Every value has this text, which a delete must er
 -- The provider repeats its first response to a key, so no attempt of a declined call has charged.
 fsm.expected_errors = { "declined", "sold_out", "cancelled" }
 
-function fsm.commands.debit() end
-function fsm.commands.credit() end
+function fsm.init() return { debits = {} } end
+
+function fsm.commands.debit(state, _, ctx)
+  local receipt = "d" .. ctx.new_id()
+  state.debits[receipt] = true
+  return receipt
+end
+
+function fsm.commands.credit(state, step) state.debits[step.result] = nil end
+function fsm.queries.debits(state) return state.debits end
 
 ---@type table<string, fun(flow: table, node: search.node, receipts: string[])>
 local kinds = {}
@@ -29,7 +37,7 @@ end
 
 local function call(flow, action, node, compensation)
   local options = { compensation = compensation, attempts = node.attempts }
-  return flow:call(action, { customer = CUSTOMER, kind = node.kind }, options)
+  return flow:call(action, { customer = CUSTOMER, work = node.id }, options)
 end
 
 local function branches(flow, node)
@@ -50,7 +58,9 @@ end
 function kinds.payout(flow, node, receipts) receive(receipts, call(flow, "payout", node)) end
 kinds.covered_payout = kinds.payout
 function kinds.mail(flow, node) call(flow, "mail", node, false) end
-function kinds.debit(flow) flow:command("debit", {}, { compensation = "credit" }) end
+function kinds.debit(flow, _, receipts)
+  receipts[#receipts + 1] = flow:command("debit", {}, { compensation = "credit" })
+end
 function kinds.sleep(flow, node) flow:sleep(node.ms) end
 function kinds.fail() error { code = "sold_out", message = CUSTOMER } end
 

@@ -1,15 +1,19 @@
 -- Plays one seed: one order in a state machine without a cluster. This file acts as the workers,
 -- the network, the client and the operator, and sets the clock.
 local audits = require "scripts.verify.workflows.search.audit"
+local collections = require "moonclave.base.collections"
 local json = require "moonclave.json"
 local ledgers = require "scripts.verify.workflows.search.ledger"
 local machines = require "native.machine"
 local programs = require "scripts.verify.workflows.search.programs"
 local randoms = require "moonclave.kit.sim.random"
+local restores = require "scripts.verify.workflows.search.restores"
+local view = require "scripts.verify.workflows.search.view"
 local workflows = require "support.units.workflows"
 
 ---@class search.world
 ---@field app table as in support.units.workflows
+---@field bundle string the app that is running
 ---@field random moonclave.sim.random
 ---@field program search.program
 ---@field ledger search.ledger
@@ -18,63 +22,18 @@ local workflows = require "support.units.workflows"
 ---@field items table[] the ended workflows in `failures`
 ---@field story string[]
 ---@field met table<string, true> the situations that have occurred
+---@field requests fun(world: search.world)[] each repeats an accepted start, signal or cancel
+---@field machines table[] all that the seed has made
+---@field backup? search.backup
 ---@field was_listed? boolean
 ---@field is_deleted? boolean
 ---@field is_calm? boolean no further faults occur
 
-local ORDER_ID, DAY_MS = "order-PERSONAL", 86400000
+local family, observe, send, tell = view.family, view.observe, view.send, view.tell
+
+local ORDER_ID, HAS_ENDED, DAY_MS = view.ORDER_ID, view.HAS_ENDED, 86400000
 local ACTIONS = { "charge", "payout", "mail", "refund" }
-local HAS_ENDED = { done = true, failed = true, cancelled = true }
 local CALM_ROUNDS_MAX = 200
-
----@param world search.world
----@param text string
----@param ... any
-local function tell(world, text, ...) table.insert(world.story, text:format(...)) end
-
----Sends a command, and returns its result. It may be rejected, but must not fail.
----@param world search.world
----@param name string
----@param arguments table
----@return any, table?
-local function send(world, name, arguments)
-  local result, err = world.app:command(name, arguments)
-  assert(not err or err.code ~= "command_failed", err and err.message)
-  tell(world, "%s %s: %s", name, json.encode(arguments), err and err.code or "accepted")
-  return result, err
-end
-
----Returns the order and its descendants.
----@param world search.world
----@return table[]
-local function family(world)
-  return world.app:query("flows.list", { prefix = ORDER_ID, limit = 500 }).workflows
-end
-
----Reads what the app and the operator can see.
----@param world search.world
-local function observe(world)
-  local app, audit = world.app, world.audit
-  audit:read_log(app.machine:logged())
-  for _, workflow in ipairs(family(world)) do
-    if audit.statuses[workflow.id] ~= workflow.status then
-      tell(world, "  %s is %s", workflow.id, workflow.status)
-    end
-    audit.statuses[workflow.id] = workflow.status
-    for _, receipt in ipairs(workflow.id == ORDER_ID and workflow.result or {}) do
-      audit.final[receipt] = true
-    end
-  end
-
-  local order = world.program.kinds.restart and app:query("flows.get", { id = ORDER_ID })
-  if order and order.input.drop then audit:close_round(order.input.drop) end
-
-  world.items = {}
-  for _, item in ipairs(app:query("$failures", { kind = "flows", limit = 500 }).items) do
-    if HAS_ENDED[audit.statuses[item.id] or "done"] then table.insert(world.items, item) end
-  end
-  world.was_listed = world.was_listed or world.items[1] ~= nil
-end
 
 -- ---- the workers and the provider ----
 
@@ -87,8 +46,7 @@ function steps.take(world)
     while id do
       ids[id], id = true, (world.app:query("flows.get", { id = id }) or {}).parent
     end
-    world.audit.calls[call.key] = world.audit.calls[call.key]
-      or { action = call.action, workflows = ids, is_reversible = call.input.kind ~= "payout" }
+    world.audit:note_taken(call, ids)
     table.insert(world.attempts, call)
     tell(world, "%s takes %s %s, attempt %d", call.id, call.action, call.key, call.attempt)
   end
@@ -135,10 +93,15 @@ function steps.answer(world)
       and random:boolean(0.3)
       and random:choice(is_ordinary and FAULTS or TROUBLE)
     or nil
+  -- The guide allows a rejection only on proof, which this is not if the key has been used before.
+  if fault == "refused" and call.attempt == 1 and world.ledger.answers[call.key] then
+    fault = not world.audit.calls[call.key].is_restored and "unsent" or fault
+  end
   if fault and not is_ordinary then world.audit.has_trouble = true end
 
   local answer = answer_to(world, call, fault)
-  if answer and answer.error and call.attempt == 1 and is_awaited(world, call) then
+  local is_proof = answer and answer.error and call.attempt == 1
+  if is_proof and not world.audit.calls[call.key].is_restored and is_awaited(world, call) then
     world.audit.calls[call.key].is_declined = true
   end
   local rejection = answer and world.app:answer(call, answer)
@@ -164,29 +127,54 @@ end
 
 -- ---- the client and the operator ----
 
+---Makes a request, and keeps it for the time after a restore if it is accepted.
+---@param world search.world
+---@param attempt fun(world: search.world): any
+local function request(world, attempt)
+  if not attempt(world) then return end
+  table.insert(world.requests, function() request(world, attempt) end)
+end
+
+---@param world search.world
+local function start(world)
+  local input = { node = world.program.node }
+  return send(world, "flows.start", { id = ORDER_ID, name = "order", input = input })
+end
+
 function steps.signal(world)
   local names, audit = world.program.signals, world.audit
   local name = names[1] and world.random:choice(names)
   local receipt = name and "v" .. name
   if not name or audit.signals[receipt] then return end
-  local signal = { name = name, is_late = audit.timed_out[name] }
-  local value = { receipt = receipt, customer = "PERSONAL" }
-  if send(world, "flows.signal", { id = ORDER_ID, name = name, value = value }) then
+  request(world, function()
+    local signal = { name = name, is_late = audit.timed_out[name] }
+    local value = { receipt = receipt, customer = "PERSONAL" }
+    if not send(world, "flows.signal", { id = ORDER_ID, name = name, value = value }) then
+      return
+    end
     audit.signals[receipt], world.met.signal = signal, true
-  end
+    return true
+  end)
 end
 
 function steps.cancel(world)
   local open = world.app:query("flows.list", { status = "running" }).workflows
   local id = open[1] and world.random:boolean(0.3) and world.random:choice(open).id or ORDER_ID
-  if send(world, "flows.cancel", { id = id, force = world.random:boolean(0.4) }) then
-    world.met.cancel = true
-  end
+  local arguments = { id = id, force = world.random:boolean(0.4) }
+  request(world, function()
+    local reply = send(world, "flows.cancel", arguments)
+    world.met.cancel = world.met.cancel or reply and true
+    return reply
+  end)
 end
 
+-- A module without flows.rerun starts an ended workflow again in flows.retry.
 function steps.retry(world)
   local has_ended = HAS_ENDED[world.audit.statuses[ORDER_ID]]
-  local _, err = send(world, "flows.retry", { id = ORDER_ID })
+  local _, err = send(world, has_ended and "flows.rerun" or "flows.retry", { id = ORDER_ID })
+  if err and err.code == "no_such_command" then
+    _, err = send(world, "flows.retry", { id = ORDER_ID })
+  end
   if not has_ended then return end
   if err and err.code == "conflict" then world.met["refused retry"] = true end
   if err then return end
@@ -206,6 +194,31 @@ function steps.dismiss(world)
   if world.items[1] then dismiss(world, world.random:choice(world.items)) end
 end
 
+---@param world search.world
+---@return table<string, true> ids The open workflows that are not being cancelled.
+local function uncancelled(world)
+  local ids = {}
+  for _, workflow in ipairs(family(world)) do
+    ids[workflow.id] = not (workflow.ended or workflow.cancelling) or nil
+  end
+  return ids
+end
+
+-- The operator has settled the entries of the ended workflows, and wants no other to change.
+function steps.dismiss_all(world)
+  local before, counts = uncancelled(world), world.app:query "flows.counts"
+  if not send(world, "$failures.dismiss", { kind = "flows", all = true }) then return end
+  for _, item in ipairs(world.items) do
+    world.audit:dismiss(item)
+  end
+  world.met["bulk dismissal"] = world.met["bulk dismissal"] or world.items[1] and true
+  if counts.suspended > 0 then world.met["bulk dismissal beside a suspension"] = true end
+  local after = uncancelled(world)
+  for id in pairs(before) do
+    if not after[id] then world.audit:complain("cancelled by a bulk dismissal: " .. id) end
+  end
+end
+
 function steps.delete(world)
   local is_deleted = send(world, "flows.delete", { id = ORDER_ID })
   if is_deleted ~= nil then
@@ -221,6 +234,33 @@ function steps.delete_child(world)
   end
 end
 
+-- Loading a copy takes longer than most seeds, so none is made once nothing is left to do.
+---@param world search.world
+---@return boolean
+local function is_open(world) return not HAS_ENDED[world.audit.statuses[ORDER_ID]] end
+
+function steps.back_up(world)
+  if is_open(world) then world.backup = restores.back_up(world) end
+end
+
+function steps.restore(world)
+  if not world.backup then return end
+  world.met.restore = true
+  restores.restore(world, world.backup)
+  if world.random:boolean(0.7) then world.backup = nil end
+end
+
+function steps.recover(world)
+  if not is_open(world) then return end
+  local survivor = restores.back_up(world)
+  for _ = 1, world.random(0, 4) do
+    steps[world.random:choice { "take", "answer", "answer", "signal", "cancel" }](world)
+    observe(world)
+  end
+  world.met.recovery = true
+  restores.restore(world, survivor)
+end
+
 local WEIGHTS = {
   take = 8,
   answer = 8,
@@ -231,14 +271,20 @@ local WEIGHTS = {
   dismiss = 1,
   delete = 1,
   delete_child = 1,
+  dismiss_all = 1,
+  back_up = 1,
+  restore = 1,
+  recover = 0.5,
 }
+local NEEDS_CURRENT_MODULE =
+  { dismiss_all = true, back_up = true, restore = true, recover = true }
 
 -- Each seed leaves out some kinds of steps, so that many orders also end undisturbed.
 ---@param random moonclave.sim.random
 ---@return { name: string, weight: number }[]
 local function choose_steps(random)
   local list = {}
-  for name in ("take answer pass signal cancel retry dismiss delete delete_child"):gmatch "%S+" do
+  for _, name in ipairs(collections.keys(WEIGHTS)) do
     if WEIGHTS[name] > 2 or random:boolean(0.6) then
       list[#list + 1] = { name = name, weight = WEIGHTS[name] }
     end
@@ -318,7 +364,11 @@ end
 ---@param chosen { name: string, weight: number }[]
 ---@return boolean
 local function upgrade_midway(world, bundle, chosen)
-  take_steps(world, chosen, world.random(8))
+  local older = {}
+  for _, step in ipairs(chosen) do
+    older[#older + 1] = not NEEDS_CURRENT_MODULE[step.name] and step or nil
+  end
+  take_steps(world, older, world.random(8))
   for _, status in pairs(world.audit.statuses) do
     if HAS_ENDED[status] or world.met.retry then return false end
   end
@@ -330,6 +380,7 @@ local function upgrade_midway(world, bundle, chosen)
   if not world.program.is_ordinary then world.audit.has_trouble = true end
   tell(world, "a deploy brings the current module")
   assert(world.app.machine:upgrade(bundle, world.app:entry()) == "ok")
+  world.bundle = bundle
   return true
 end
 
@@ -345,6 +396,7 @@ return function(seed, bundle, upgrade)
   ---@type search.world
   local world = {
     app = app,
+    bundle = bundle,
     random = random,
     program = programs.new(random),
     ledger = ledger,
@@ -353,18 +405,28 @@ return function(seed, bundle, upgrade)
     items = {},
     story = {},
     met = {},
+    requests = {},
+    machines = { app.machine },
   }
 
   tell(world, "%s", programs.text(world.program.node))
-  app:must(
-    "flows.start",
-    { id = ORDER_ID, name = "order", input = { node = world.program.node } }
-  )
+  if not upgrade and random:boolean(0.1) then steps.back_up(world) end
+  request(world, start)
   observe(world)
   local chosen = choose_steps(random)
   if upgrade and not upgrade_midway(world, upgrade, chosen) then return nil, world end
+  if random:boolean(0.4) then -- The backup is early, so that the restore discards much.
+    take_steps(world, chosen, random(0, 6))
+    steps.back_up(world)
+    take_steps(world, chosen, random(5, 25))
+    take_steps(world, { { name = "restore", weight = 1 } }, 1)
+  end
   take_steps(world, chosen, random(10, 60))
   finish(world)
+  if world.backup and random:boolean(0.3) then
+    take_steps(world, { { name = "restore", weight = 1 } }, 1)
+    finish(world)
+  end
   if random:boolean(0.5) then
     take_steps(world, { { name = "dismiss", weight = 1 } }, random(0, 1))
     take_steps(world, { { name = "retry", weight = 1 } }, 1)
@@ -379,5 +441,10 @@ return function(seed, bundle, upgrade)
   for _, item in ipairs(world.items) do
     tell(world, "listed: %s: %s", item.id, item.error)
   end
-  return world.audit:close(world.items, world.was_listed == true), world
+  world.audit:note_debits(app:query "debits")
+  local outcomes = world.audit:close(world.items, world.was_listed == true)
+  for _, machine in ipairs(world.machines) do
+    machine:close()
+  end
+  return outcomes, world
 end

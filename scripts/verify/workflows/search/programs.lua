@@ -3,6 +3,7 @@
 
 ---@class search.node
 ---@field kind string a key of `kinds` in fsm.lua
+---@field id? integer of a single step, which has the same work however often it is called
 ---@field nodes? search.node[]
 ---@field attempts? integer
 ---@field ms? integer
@@ -13,6 +14,7 @@
 ---@field node search.node
 ---@field is_ordinary boolean every call is declared, and has no limit on its attempts
 ---@field signals string[] the names for which the workflow may wait
+---@field steps integer the number of its single steps
 ---@field kinds table<string, true> those of its nodes
 
 local M = {}
@@ -38,7 +40,9 @@ local COMBINATIONS = {
 ---@param is_in_child boolean
 ---@return search.node
 local function new_step(random, program, is_in_child)
-  local node = { kind = random:choice(program.is_ordinary and DECLARED or ANY) }
+  program.steps = program.steps + 2 -- A covered child has two.
+  local node =
+    { kind = random:choice(program.is_ordinary and DECLARED or ANY), id = program.steps }
   if not is_in_child and random:boolean(0.12) then
     node.kind, node.signal = random:choice { "wait", "race" }, "s" .. #program.signals + 1
     table.insert(program.signals, node.signal)
@@ -48,8 +52,8 @@ local function new_step(random, program, is_in_child)
     node.ms = random:choice(DURATIONS_MS)
   elseif node.kind == "covered" then
     node.nodes = {
-      { kind = "covered_payout" },
-      { kind = random:choice { "covered_payout", "debit", "fail" } },
+      { kind = "covered_payout", id = node.id },
+      { kind = random:choice { "covered_payout", "debit", "fail" }, id = node.id + 1 },
     }
   elseif not program.is_ordinary and random:boolean(0.3) then
     node.attempts = random(2)
@@ -85,7 +89,7 @@ end
 ---@param random moonclave.sim.random
 ---@return search.program
 function M.new(random)
-  local program = { is_ordinary = random:boolean(0.3), signals = {}, kinds = {} }
+  local program = { is_ordinary = random:boolean(0.3), signals = {}, steps = 0, kinds = {} }
   local kinds = program.kinds
   program.node = new_node(random, program, random(3), false)
   if random:boolean(0.12) then
