@@ -61,8 +61,8 @@ function M.settle(state, run, steps, fate)
   end
 
   if earlier then run.given_up = nil end
-  if fate == "discarded" then return list(state, run, open) end
-  for _, step in ipairs(open) do
+  if fate == "discarded" then list(state, run, open) end
+  for _, step in ipairs(fate ~= "discarded" and open or {}) do
     run.given_up = run.given_up or {}
     run.given_up[fate == "held" and step.place or compensations.carried_place(run, step)] = true
   end

@@ -136,6 +136,7 @@ local function request(world, attempt)
 end
 
 ---@param world search.world
+---@return any, table?
 local function start(world)
   local input = { node = world.program.node }
   return send(world, "flows.start", { id = ORDER_ID, name = "order", input = input })

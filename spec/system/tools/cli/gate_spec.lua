@@ -190,11 +190,11 @@ describe("a finding that predicts a wrong result", function()
   cluster.it(
     "stops a deploy with an undeclared call, even if the running version has it",
     function()
-      local source = [[local flows = fsm.use("flows", require "moonclave.workflows")
+      local code = [[local flows = fsm.use("flows", require "moonclave.workflows")
       function flows.define.join(flow) flow:call("mail", 1, %s) end]]
-      local _ <close> = start(source:format "nil")
-      has(deploy(1, source:format "{}"), "the call of `mail` does not say", "[compensation]")
-      deploy(0, source:format "{ compensation = false }")
+      local _ <close> = start(code:format "nil")
+      has(deploy(1, code:format "{}"), "the call of `mail` does not say", "[compensation]")
+      deploy(0, code:format "{ compensation = false }")
       expect.exit(0, cluster.moonclave("rollback", "--yes", "--addr=" .. c:address "n1"))
     end
   )

@@ -334,14 +334,20 @@ end
 
 function commands.revoke(_, args) return leases.revoke { id = leases.get(args).lease } end
 
-function flows.define.double(flow, number) return flow:call("double", number) end
+function flows.define.double(flow, number)
+  return flow:call("double", number, { irreversible = true })
+end
 
-function flows.define.manual(flow) return flow:call("manual", 1, { retry_ms = DAY_MS }) end
+function flows.define.manual(flow)
+  return flow:call("manual", 1, { retry_ms = DAY_MS, irreversible = true })
+end
 
-function flows.define.once(flow) return flow:call("manual", 1, { attempts = 1 }) end
+function flows.define.once(flow)
+  return flow:call("manual", 1, { attempts = 1, irreversible = true })
+end
 
 function flows.define.catch(flow)
-  local _, err = pcall(flow.call, flow, "manual", 1, { retry_ms = 1 })
+  local _, err = pcall(flow.call, flow, "manual", 1, { retry_ms = 1, irreversible = true })
   return err.code
 end
 
@@ -354,7 +360,7 @@ function flows.define.tag(flow, row) return flow:command("tag", row) end
 
 function flows.define.sleep(flow, number)
   if number < 3 then flow:sleep(DAY_MS) end
-  return flow:call("double", number)
+  return flow:call("double", number, { irreversible = true })
 end
 
 function flows.define.parent(flow)
@@ -392,12 +398,12 @@ end
 -- Only the call of the first round has an effect that nothing undoes.
 function flows.define.charge(flow, round)
   if round == 1 then
-    flow:call("manual", 1)
+    flow:call("manual", 1, { irreversible = true })
     flow:restart(2, { compensations = "keep" })
   end
   flow:call("manual", 2, { compensation = false })
   pcall(flow.first, flow, {
-    function() flow:call("manual", 3) end,
+    function() flow:call("manual", 3, { irreversible = true }) end,
     function() flow:command "reject" end,
   })
   flow:wait "Go"
@@ -405,7 +411,7 @@ function flows.define.charge(flow, round)
 end
 
 function flows.define.decline(flow)
-  flow:call("manual", 1)
+  flow:call("manual", 1, { irreversible = true })
   flow:command "reject"
 end
 
