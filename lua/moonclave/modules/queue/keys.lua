@@ -16,6 +16,10 @@ local sha256 = require "moonclave.sha256"
 
 local M = {}
 
+---@param text string
+---@return string
+local function hash(text) return sha256.hex(text):sub(1, 32) end
+
 ---Returns the key that is made from an id.
 ---@param state table
 ---@param id integer
@@ -60,18 +64,16 @@ function M.derive(state, job, run, work)
   if not state.keys then
     state.keys, state.ids = {}, {}
   end
-  local digest = sha256.digest(run .. work)
-  local function key_of_twin(number) return sha256.hex(key(digest, number)):sub(1, 32) end
-
-  local derived = key_of_twin(1)
-  local first = state.ids[derived] and state.calls[M.place_of(state, state.ids[derived])]
-  local number = first and first.twins or 1
-  while state.ids[derived] do
-    number = number + 1
-    derived = key_of_twin(number)
+  local ids, base = state.ids, hash(run .. work)
+  local derived, first_id = base, ids[base]
+  if first_id then
+    local first = state.calls[M.place_of(state, first_id)] or {}
+    repeat
+      first.twins = (first.twins or 1) + 1
+      derived = hash(key(base, first.twins))
+    until not ids[derived]
   end
-  if first then first.twins = number end
-  job.first_key, state.keys[job.id], state.ids[derived] = derived, derived, job.id
+  job.first_key, state.keys[job.id], ids[derived] = derived, derived, job.id
 end
 
 ---Removes a job that is done from the indexes.
