@@ -92,15 +92,17 @@ end
 
 -- ---- the provider ----
 
+local function check_old_key(world, job, key)
+  local old = job.is_lasting and world.key_of_work[job.work]
+  assert.equal(old or key, key, job.work .. " has a new key")
+  return old
+end
+
 local function receive(world, id, key)
   local job = assert(world.app:query("job", { id = id }))
   assert.equal(world.work_of[key] or job.work, job.work, "two kinds of work share a key")
   assert.equal(world.key_of_id[id] or key, key, "a job has changed its key")
-  local old = world.key_of_work[job.work]
-  if old and job.is_lasting then
-    assert.equal(old, key, job.work .. " has a new key")
-    world.met.kept = world.met.kept + (world.key_of_id[id] and 0 or 1)
-  end
+  check_old_key(world, job, key)
   world.work_of[key], world.key_of_id[id], world.key_of_work[job.work] = job.work, key, key
   world.effects[job.effect] = world.effects[job.effect] or {}
   world.effects[job.effect][key] = true
@@ -223,6 +225,7 @@ function steps.release(world)
   for _, queue in ipairs { "a", "b" } do
     for _, job in ipairs(open_jobs(world, queue)) do
       local about = app:query("job", { id = job.id })
+      if check_old_key(world, about, job.key) then world.met.kept = world.met.kept + 1 end
       local keys = world.effects[about.effect]
       local is_listed = text:find("%f[%d]" .. job.id .. "%f[%D]")
       if job.id > app.fence_offset and keys and not (is_listed or world.may_skip) then

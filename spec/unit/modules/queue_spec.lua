@@ -314,6 +314,12 @@ describe("a job that a timer pushes", function()
     end
   )
 
+  it("stops the release if its timer repeats, because that leaves out runs", function()
+    local app = apps.new((SOURCE:format "9":gsub("ctx.after", "ctx.every")))
+    app:must "plan"
+    assert.matches("^jobs: 4 jobs from repeating", restore(app, "9"))
+  end)
+
   it("is completed by a late success after it has become a dead letter", function()
     local app = planned "9, attempts = 1"
     app:pass(10)
