@@ -63,8 +63,9 @@ local function resume(archive, release, moment)
   local service <close> = services.new(release.program, { nodes = 1 })
   service.calls = archive.service.calls -- The archive has the idempotency keys of those calls.
   service.cluster:start()
-  service:must(release.program, "restore", archive.path, "--to=" .. moment.index, "--yes")
-  service:run(release.program, "restore", "--release") -- This fails in a release without a hold.
+  local words = { "restore", archive.path, "--to=" .. moment.index, "--yes" }
+  if release.level >= 7 then table.insert(words, "--release") end -- Earlier ones have no hold.
+  service:must(release.program, table.unpack(words))
 
   local before = service:call("query/state").counts
   assert.equal(before.changes, service:call("query/rows")[1].count)
