@@ -76,7 +76,8 @@ function timers.end_wait(world, timeout)
   local state, ctx = world.state, world.ctx
   -- After the release, a timer must not overtake those that are still set aside.
   if ctx._holds_work or state.held_waits and not timeout.timer then
-    return set_aside(world, timeout)
+    set_aside(world, timeout)
+    return
   end
   if (timeout.timer or ctx.timer <= ctx.epoch) and not ends_now(world, timeout) then return end
   runs.post(state, timeout[1], { place = timeout[2] })
