@@ -87,6 +87,22 @@ local function begin_import(client, record, writes)
   return submit({ since = index, line = record.line + #writes }, table.unpack(writes))
 end
 
+-- Applies the changelog's step for the calls of workflows to the app of an older scenario.
+local function declare_calls(scenario)
+  local text = shell.read(scenario .. "/app/fsm.lua")
+  text = text:gsub('(flow:call%("%w+", %w+)%)', "%1, {})")
+  text = text:gsub(
+    '(flow[:.]call[^\n]-"%w+", %w+, {)([%w%s=_]*})',
+    function(start, rest)
+      return not rest:find "compensation"
+          and not rest:find "irreversible"
+          and start .. " irreversible = true," .. rest
+        or nil
+    end
+  )
+  shell.write(scenario .. "/app/fsm.lua", text)
+end
+
 local function join(c, name)
   c:join(name, "n1")
   cluster.eventually(
@@ -105,7 +121,13 @@ local function send(c, client, scenario, step)
     return (assert(client:status()).tables_indexes or {})[step.indexes] or 0
   end
   if step.query then return client:query(step.query, step.arguments) end
-  return client:command(step[1], step[2], { key = step.key, user = step.user })
+  local options = { key = step.key, user = step.user }
+  local result, err = client:command(step[1], step[2], options)
+  -- The changelog's step for an older scenario that starts an ended workflow again.
+  if step[1] == "flows.retry" and err and err.message:find "flows.rerun starts" then
+    return client:command("flows.rerun", step[2], options)
+  end
+  return result, err
 end
 
 ---Sends the steps of the scenario in the folder `scenario` to n1, and checks their results.
@@ -159,6 +181,7 @@ end
 function M.record(folder, level)
   local scenario, archive = folder .. "/scenario", folder .. "/archive"
   local steps = dofile(scenario .. "/steps.lua")
+  declare_calls(scenario)
   local c <close> = cluster.new {
     nodes = 1,
     app = scenario .. "/first.lua",
@@ -204,6 +227,7 @@ end
 function M.continue(folder, source, upgrades, rolls_back)
   local scenario, path = folder .. "/scenario", folder .. "/" .. source
   local steps = dofile(scenario .. "/steps.lua")
+  declare_calls(scenario)
   local c <close> = cluster.new { nodes = 1, wrap = shim.wrap }
   M.set_clocks_back(c)
   local _ <close> = M.use_zones(c.folder .. "/zones")
@@ -223,10 +247,6 @@ function M.continue(folder, source, upgrades, rolls_back)
     -- The additional file makes this a new app, even if no module has changed.
     local app = c.folder .. "/app"
     shell.must("cp -r '%s/scenario/app' '%s' && echo >'%s/new.lua'", folder, app, app)
-    -- This is the upgrade step of 1.2.0 for a call after which a kept workflow has failed.
-    local text = shell.read(app .. "/fsm.lua")
-    local declared = '"manual", 1, { attempts = 1, compensation = false }'
-    shell.write(app .. "/fsm.lua", (text:gsub('"manual", 1, { attempts = 1 }', declared)))
     assert(json.decode(ask(c, "deploy", app, "--yes", "--json")).deployed)
     -- The current modules list the failed work that those of the release have left.
     assert(assert(client:query("$failures", { kind = "jobs" })).count == 1)
