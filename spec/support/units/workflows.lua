@@ -116,7 +116,7 @@ function M:objections_to_release(bundle)
     return outcome(self.machine:apply(self:entry(), "$exec", request, nil, "admin.test"))
   end
   return table.concat(
-    require("moonclave.cli.archive.release").objections(bundle, nil, exec),
+    require("moonclave.cli.archive.release").objections(bundle, nil, exec, masks.OFF),
     "\n"
   )
 end

@@ -256,7 +256,7 @@ describe("a job that a timer pushes", function()
   local SOURCE = [[
     local jobs = fsm.use("jobs", require "moonclave.queue", { retry_ms = 1 })
     function fsm.commands.plan(_, _, ctx) ctx.after(10, "pay") end
-    function fsm.commands.pay(_, _, context) for _ = 1, 4 do jobs.push { body = %s } end end]]
+    function fsm.commands.pay(state, _, context) for _ = 1, 4 do jobs.push { body = %s } end end]]
 
   local function planned(body)
     local app = apps.new(SOURCE:format(body))
@@ -292,6 +292,8 @@ describe("a job that a timer pushes", function()
       ["context.time // 86400000"] = "time",
       ["context.new_id() % 10"] = "new_id",
       ["math.random(9)"] = "random",
+      ["#state.notes"] = "state",
+      ["jobs.counts().done"] = "counts",
     } do
       local app = planned(body)
       local text = restore(app, body)
@@ -310,14 +312,14 @@ describe("a job that a timer pushes", function()
       local app = planned "9, attempts = 1"
       app:must("jobs.push", { attempts = 1 })
       app:must "jobs.push"
-      assert.matches("^jobs: 5 jobs with attempts = 1", restore(app, "9"))
+      assert.matches("^jobs: 5 jobs %(.*%) with attempts = 1", restore(app, "9"))
     end
   )
 
   it("stops the release if its timer repeats, because that leaves out runs", function()
     local app = apps.new((SOURCE:format "9":gsub("ctx.after", "ctx.every")))
     app:must "plan"
-    assert.matches("^jobs: 4 jobs from repeating", restore(app, "9"))
+    assert.matches("^jobs: 4 jobs %(.*%) from repeating", restore(app, "9"))
   end)
 
   it("is completed by a late success after it has become a dead letter", function()

@@ -3,66 +3,70 @@
 -- "release" (../../modules/meta.lua).
 --
 -- A module cannot tell how the app has computed its work. So it reports as a mere warning the work
--- that has its old keys if the app's code has done the same as before. That is certain only if the
--- code uses nothing that a restore changes, such as the time.
+-- that has its old keys if the app's code has done the same as before. A restore changes the state,
+-- the time and much else, so that is certain only if the timers do nothing but pass on arguments.
 local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 local masks = require "moonclave.cli.deploy.mask"
-local reader = require "moonclave.cli.check.reader"
 local reviews = require "moonclave.cli.deploy.reviews"
-local sorted_keys = require "moonclave.base.printer".sorted_keys
 local source = require "moonclave.cli.check.source"
+local tree = require "moonclave.cli.check.tree"
 
 local M = {}
 
-local ROCKS = "^lua_modules/share/lua/5%.4/"
--- The members of ctx, flow and math whose values differ when a timer runs again. A ctx may have
--- any name, so these count in every table.
-local VARYING = collections.set {
-  "downtime",
-  "epoch",
-  "index",
-  "new_id",
-  "now",
-  "random",
-  "term",
-  "time",
-}
+local SETS_TIMER = collections.set { "after", "at" }
+-- All that the command of such a timer may call, and read from its ctx.
+local PLAIN = collections.set { "after", "at", "cancel", "due", "push", "timer" }
 local ADVICE = "Ask the other services which of this work they have done since the backup, and "
   .. "remove that. Then add --force to release the rest."
 
----Returns a place at which an app's state machine may use a value that a restore changes, or nil.
----@param bundle string
----@return string?
-local function find_varying(bundle)
-  local files, found = {}, nil
-  for path, text in pairs((fsm.files(bundle))) do
-    local short = path:gsub(ROCKS, "")
-    if not short:find "^moonclave/" then files[short] = text end
-  end
-
-  for _, path in ipairs(sorted_keys((source.reached(files, "fsm.lua")))) do
-    local function look(_, node)
-      local name = node.key or node.method
-      found = found
-        or VARYING[name] and ("%s:%d uses `%s`"):format(path, node.line, name)
-        or nil
+---Returns the first node of a command that may depend on more than its arguments, and its name.
+---@param handler table
+---@return table?, string?
+local function find_varying_node(handler)
+  local state, _, ctx = table.unpack(handler.scope.parameters)
+  local found, name
+  tree.walk(handler, function(node)
+    local part = node.kind == "call" and not node.method and node.target
+      or ctx and node.variable == ctx and (node.parent.base == node and node.parent or node)
+      or (node.method or state and node.variable == state) and node
+    if not found and part and not PLAIN[part.key] then
+      found, name = part, part.key or part.method or part.name or "a function"
     end
-    reader.read(
-      load(files[path], "=", "t") and files[path] or "",
-      { index = look, call = look }
-    )
+  end)
+  return found, name
+end
+
+---Returns a place at which the app's timers may use a value that a restore changes, or nil.
+---@param files table<string, string>
+---@param served table machine:names()
+---@return string?
+local function find_varying(files, served)
+  local commands, has_timer = collections.set(served.commands), false
+  for _, file in ipairs(source.trees(files, "fsm.lua")) do
+    local handlers = tree.handlers(file.nodes)
+    for _, call in ipairs(file.nodes) do
+      if call.kind == "call" and SETS_TIMER[tree.value_of(call.target).key] then
+        local command = call.arguments[2] and tree.value_of(call.arguments[2]).value
+        local handler = commands[command] and handlers["command " .. command]
+        if not handler then return ("%s:%d sets a timer"):format(file.path, call.line) end
+        local node, name = find_varying_node(handler)
+        if node then return ("%s:%d uses `%s`"):format(file.path, node.line, name) end
+        has_timer = true
+      end
+    end
   end
-  return found
+  return not has_timer and "the source does not show its timers" or nil
 end
 
 ---Returns the problems that should stop a release, each as a text.
 ---@param bundle string The running app.
 ---@param level integer? The cluster's level.
 ---@param exec fun(request: table): table?, table? Sends the command "$exec" to the app.
+---@param mask deploy.mask
 ---@return string[]
-function M.objections(bundle, level, exec)
+function M.objections(bundle, level, exec, mask)
   local machine = fsm.new(nil, level)
   local code, text = machine:restore_begin(bundle)
   if code ~= "ok" then return { "the app's modules cannot review the work: " .. text } end
@@ -75,8 +79,8 @@ function M.objections(bundle, level, exec)
     return err and err.code or "ok", err or report and report.result
   end
 
-  local texts, varying = {}, find_varying(bundle)
-  for _, problem in ipairs(reviews.run(remote, "release", masks.OFF)) do
+  local texts, varying = {}, find_varying(fsm.files(bundle), machine:names())
+  for _, problem in ipairs(reviews.run(remote, "release", mask)) do
     local is_doubtful = problem.severity == "warning" and varying
     if is_doubtful then
       problem.message = ("%s, because %s"):format(problem.message, varying)
@@ -90,15 +94,18 @@ end
 
 ---Raises the error "conflict" if a cluster holds work that the operator must look at first.
 ---@param cluster table
-function M.check(cluster)
+---@param mask deploy.mask
+function M.check(cluster, mask)
   local status = cluster:current_status()
   if not (status.work_held and status.app.loaded) then return end
   local function exec(request)
     return cluster.client:command("$exec", request, { session = false })
   end
-  local texts =
-    M.objections(cluster:ask_leader("app/bundles", true).running, status.level, exec)
+  local bundle = cluster:ask_leader("app/bundles", true).running
+  mask:add(bundle)
+  local texts = M.objections(bundle, status.level, exec, mask)
   if not texts[1] then return end
+  texts[#texts + 1] = mask.count > 0 and masks.NOTE or nil
   fail("conflict", "nothing was released:\n%s\n%s", table.concat(texts, "\n"), ADVICE)
 end
 

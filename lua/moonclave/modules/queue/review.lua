@@ -73,8 +73,9 @@ local function review_release(world)
     local ids, problem = found[kind.code] or {}, copy(kind)
     local shown = table.concat(ids, ", ", 1, math.min(#ids, IDS_SHOWN))
     if #ids > IDS_SHOWN then shown = ("%s and others: see `%s.list {}`"):format(shown, name) end
-    problem.count, problem.message = #ids, kind.message:format(plural(#ids, "job"))
-    problem.detail = shown .. "\n" .. HOW:format(name, name)
+    problem.count = #ids
+    problem.message = kind.message:format(("%s (%s)"):format(plural(#ids, "job"), shown))
+    problem.detail = HOW:format(name, name)
     table.insert(problems, problem)
   end
   return problems
