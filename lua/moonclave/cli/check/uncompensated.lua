@@ -40,8 +40,10 @@ end
 ---@return boolean
 local function may_declare(arguments, is_set)
   local last = arguments[#arguments]
-  if not arguments[3] then
-    return last ~= nil and #arguments == 1 and last.kind == "call" or (last or {}).word == "..."
+  if not arguments[3] then -- The last argument may stand for several.
+    local is_call = last and last.kind == "call"
+    return last ~= nil
+      and (last.word == "..." or is_call and (#arguments == 1 or last.target.key == "unpack"))
   end
   local options = tree.value_of(arguments[3])
   if options.kind ~= "table" then return options.word ~= "nil" end
@@ -65,6 +67,10 @@ local function is_compensated_next(node)
   return false
 end
 
+---@param node table?
+---@return boolean
+local function is_function(node) return node ~= nil and tree.value_of(node).kind == "function" end
+
 ---Returns false also if the app has its own copy of the module, which may lack the options.
 ---@param files table<string, string>
 ---@param served table machine:names()
@@ -82,9 +88,9 @@ function M.find(files, served)
   local findings, is_set, has_own_call = {}, {}, false
   for _, file in ipairs(trees) do
     for _, node in ipairs(file.nodes) do
-      has_own_call = has_own_call or (node.fields or {}).call ~= nil
-      for _, target in ipairs(node.targets or {}) do
-        has_own_call = has_own_call or target.key == "call"
+      has_own_call = has_own_call or is_function((node.fields or {}).call)
+      for i, target in ipairs(node.targets or {}) do
+        has_own_call = has_own_call or target.key == "call" and is_function(node.values[i])
         if collections.contains(OPTIONS, target.key or "") then
           is_set[tree.value_of(target.base)] = true
         end

@@ -29,6 +29,7 @@ describe("the rule about compensations", function()
     function()
       check [[
       local RETRIES = { attempts = 3 }
+      local PRICES = { call = 5 }
       local function helper(f, order) return f:call("mail", order) end --!
       function flows.define.main(flow, order)
         flow:call "mail" --!
@@ -56,6 +57,7 @@ describe("the rule about compensations", function()
       local function with(flow, name, options) return flow:call(name, {}, options) end
       function flows.define.main(flow, order)
         flow:call("mail", order, HARMLESS)
+        flow:call("mail", table.unpack { order, HARMLESS })
         flow:call("charge", order, { compensation = "refund", attempts = 3 })
         flow:call("charge", order, { ["compensation"] = { name = "refund" } })
         moonclave.try(flow.call, flow, "mail", order, { compensation = false })
