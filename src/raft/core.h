@@ -330,8 +330,8 @@ const struct raft_peer *raft_peers_counted(const struct raft_peers *peers,
 void raft_peer_restart(struct raft_peer *peer, enum raft_progress progress, raft_index next);
 void raft_begin_leadership(struct raft *raft);
 void raft_end_leadership(struct raft *raft);
-/* Appends an entry to the leader's log, and assigns its term, index and chain. */
 uint8_t raft_own_flags(const struct raft *raft); /* for an entry that the core itself makes */
+/* Appends an entry to the leader's log, and assigns its term, index and chain. */
 void raft_append_own(struct raft *raft, struct raft_entry *entry);
 void raft_replicate(struct raft *raft);     /* sends what every peer may be sent */
 void raft_heartbeat_all(struct raft *raft); /* the heartbeats leave at the end of this step */

@@ -92,7 +92,7 @@ function report(outcome, value) {
 }
 
 const unknown = () => [badge("warn", "Unknown"), " The command may have been applied. ",
-  "Running it again in this tab, with the same arguments, does not apply it twice."];
+  "Running it again soon in this tab, with the same arguments, does not apply it twice."];
 
 function fail(error) {
   report(error.isUnknown ? unknown() : badge("bad", error.status ? `Error ${error.status}` : "Error"), error.error);

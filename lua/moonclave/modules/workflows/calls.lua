@@ -50,13 +50,15 @@ function M.key(run, step)
   return sha256.hex(key(run.origin, run.round, step.label or step.place, step.name)):sub(1, 32)
 end
 
--- A call from a restored backup may have had attempts in the history that was discarded.
-local function is_restored(ctx, call) return (call.epoch or 0) ~= ctx.epoch end
+-- A call from a restored backup may have had attempts in the history that was discarded. Each call
+-- has the `epoch` in which it was queued, unless that is 0 or state.first_epoch (init.lua).
+local function is_restored(world, call)
+  return (call.epoch or world.state.first_epoch or 0) ~= world.ctx.epoch
+end
 
 ---Returns true unless it is certain that no attempt of the call has begun.
 function M.may_have_begun(world, call_key)
-  return runner.has_begun(world, call_key)
-    or is_restored(world.ctx, world.state.calls[call_key])
+  return runner.has_begun(world, call_key) or is_restored(world, world.state.calls[call_key])
 end
 
 ---Queues the call of a step. `input` is JSON text, and `given` has the options of the call.
@@ -154,9 +156,9 @@ end
 -- Returns the JSON text of a call's rejection. An action rejects only an attempt that has had no
 -- effect. That says nothing about its earlier attempts, and neither does the rejection of a command
 -- or query that the action has sent.
-local function rejection_of(ctx, call, text)
+local function rejection_of(world, call, text)
   local err = json.decode(text)
-  local is_first = call.attempt == 1 and not is_restored(ctx, call)
+  local is_first = call.attempt == 1 and not is_restored(world, call)
   local is_proof = is_first and not (err.from_cluster or OUTAGES[err.code])
   if is_select(call) or is_proof then return text end
   err.outcome_unknown = true
@@ -164,7 +166,7 @@ local function rejection_of(ctx, call, text)
 end
 
 ---Returns the event that tells a workflow about the ending of its call.
-function M.event_of(ending, ctx)
+function M.event_of(world, ending)
   local call = ending.call
   local err = ending.failure
     and values.encode {
@@ -187,7 +189,7 @@ function M.event_of(ending, ctx)
     place = call.place,
     input = call.has_new_input and (call.input or "null") or nil,
     result = ending.result,
-    error = err or ending.error and rejection_of(ctx, call, ending.error),
+    error = err or ending.error and rejection_of(world, call, ending.error),
     unknown = err and true,
   }
 end

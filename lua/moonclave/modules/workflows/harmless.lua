@@ -39,7 +39,9 @@ local function is_declared(world, run, text)
   end
   if not kept.is_cut(text) then return true end
 
-  -- The text lacks some keys, so the history must account for the whole of its summary.
+  -- The text lacks some keys, so the history must account for the whole of its summary. That counts
+  -- no rejected calls.
+  if not run.has_no_rejection then return false end
   local found = effects.find(history.decode(run.steps), true)
   for _, call in ipairs(found) do
     if not is_harmless[calls.key(run, call.step)] then return false end

@@ -17,7 +17,7 @@ type.
 ---@field actions? table<string, moonclave.workflows.action_options> The retry options and limits of
 ---  each action, by the action's name.
 ---@field keep_ms? integer How long the id and result of a workflow are kept after it ends, in
----  milliseconds. The default is one day. A failed or cancelled workflow also keeps its steps.
+---  milliseconds. The default is one day. A failed, cancelled or listed one also keeps its steps.
 ---@field remembered_max? integer The number of ended workflows of each name whose
 ---  [rounds](actions.md#keys-when-a-workflow-runs-again) are remembered exactly, 10,000 by default.
 ---@field on_end? string The name of a command to run whenever a workflow ends. It receives the

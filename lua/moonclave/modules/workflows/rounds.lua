@@ -6,7 +6,6 @@
 --   state.origins[key(name, ticket)]   the origins of each workflow name, oldest first
 --   state.floors[page]                 one byte for each used bucket of the page, and then the
 --                                      floors of those buckets
---   state.lowest_floor                 the floor of an unused bucket, if that is not 0
 --
 -- The limit applies to each name, so frequent workflows do not displace the rounds of rare ones.
 --
@@ -18,8 +17,6 @@ local calls = require "moonclave.workflows.calls"
 local M = {}
 
 local PAGES, FLOOR, FLOOR_BYTES = 4096, "<I5", 5
--- Higher than any round that a module without floors may plausibly have forgotten.
-local UNKNOWN_FLOOR = 1 << 32
 
 -- Returns the floor of an origin, the number of its page, the byte of its bucket, and the position
 -- of the floor in the page if the bucket is in use.
@@ -28,7 +25,7 @@ local function find_floor(state, origin)
   local page = state.floors and state.floors[number % PAGES] or ""
   local used, index = #page // (1 + FLOOR_BYTES), page:find(bucket, 1, true)
   local position = index and index <= used and used + (index - 1) * FLOOR_BYTES + 1
-  local floor = position and FLOOR:unpack(page, position) or state.lowest_floor or 0
+  local floor = position and FLOOR:unpack(page, position) or 0
   return floor, number % PAGES, bucket, position
 end
 
@@ -50,16 +47,6 @@ end
 function M.first(state, origin)
   local last = state.rounds[origin]
   return (last and unkey(last) or find_floor(state, origin)) + 1
-end
-
----Call this at a deploy. If a name has reached the limit and there are no floors, the data comes
----from a module that has forgotten its rounds without a trace.
-function M.cover_forgotten(state, define, limit)
-  for name in pairs(state.floors and {} or define) do
-    if count(state.origins, { prefix = key(name) }) >= limit then
-      state.lowest_floor = UNKNOWN_FLOOR
-    end
-  end
 end
 
 ---Remembers the round of a workflow that has ended, and forgets the oldest ones if there are more

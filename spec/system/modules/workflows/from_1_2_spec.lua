@@ -26,6 +26,13 @@ local OPTIONS = "{ remembered_max = 3 }"
 
 local folder, has_release, old, app, keys
 
+local function new_app()
+  local new =
+    setmetatable({ machine = machines.new(), index = 0, time = 1700000000000 }, workflows)
+  assert.equal("ok", (new.machine:load(old, {}, new:entry())))
+  return new
+end
+
 local function deploy(bundle, is_rollback)
   local entry = app:entry()
   entry.is_rollback = is_rollback
@@ -63,10 +70,7 @@ describe("with the workflows of 1.2.0,", function()
   local function case(title, test)
     it(title, function()
       if not has_release then pending "git lacks the commit of 1.2.0" end
-      app =
-        setmetatable({ machine = machines.new(), index = 0, time = 1700000000000 }, workflows)
-      keys = {}
-      assert.equal("ok", (app.machine:load(old, {}, app:entry())))
+      app, keys = new_app(), {}
       test()
     end)
   end
@@ -114,15 +118,25 @@ describe("with the workflows of 1.2.0,", function()
     end
   )
 
-  case("one that was forgotten before the deploy gets new keys", function()
-    for _, is_upgraded in ipairs { false, true } do
-      if is_upgraded then upgrade() end
+  case("a start that is repeated after a restore with the new module keeps its key", function()
+    local function first_key(is_upgraded)
+      app = new_app()
       for i = 1, 5 do
         app:must("flows.start", { id = "w" .. i, name = "calling" })
-        work(1)
-        app:must("flows.delete", { id = "w" .. i })
+        app:answer(app:take "charge"[1], { result = true })
       end
+      if is_upgraded then upgrade() end
+      app:must("flows.start", { id = "later", name = "calling" })
+      return app:take "charge"[1].key
     end
-    assert.equal(10, keys.charge)
+    assert.equal(first_key(false), first_key(true))
+  end)
+
+  case("a waiting call does not count as restored because of an earlier restore", function()
+    app.fence_offset = 1 << 33
+    app:must("flows.start", { id = "w", name = "calling" })
+    upgrade()
+    app:answer(app:take "charge"[1], { error = { code = "declined" } })
+    app:assert_no_calls()
   end)
 end)

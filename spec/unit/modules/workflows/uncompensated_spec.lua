@@ -218,6 +218,17 @@ describe("a deploy that declares a call harmless", function()
     end)
   end
 
+  it("keeps an entry whose text has no space for a rejected call", function()
+    local body = 'for _ = 1, 20 do moonclave.try(pay, flow) end flow:call "pay"'
+    app = workflows.new(SOURCE:format("nil", body))
+    app:start "w"
+    for _ = 1, 21 do
+      app:answer(app:take "pay"[1], { error = { code = "timeout" } })
+    end
+    declare(body)
+    assert.matches("was rejected with timeout", all_errors())
+  end)
+
   it("keeps the entry of an outage, without the call", function()
     run("pay(flow)", LOST)
     declare "pay(flow)"
