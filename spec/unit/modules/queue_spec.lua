@@ -322,6 +322,30 @@ describe("a job that a timer pushes", function()
     assert.matches("^jobs: 4 jobs %(.*%) from repeating", restore(app, "9"))
   end)
 
+  it(
+    "is retried only by name if its one attempt was interrupted, or is from a backup",
+    function()
+      local app = planned "9, attempts = 1"
+      app:pass(10)
+      local interrupted, failed = work(app), work(app)
+      answer(
+        app,
+        interrupted,
+        { failure = "the attempt was interrupted, and may have had its effect" }
+      )
+      answer(app, failed, { failure = "no response" })
+      local function retry(call)
+        return app:rejection("$failures.retry", { kind = "jobs", id = call.id })
+      end
+      assert.equal("conflict", retry(interrupted))
+      app.fence_offset = 1 << 32
+      assert.equal("conflict", retry(failed))
+      app.fence_offset = nil
+      assert.is_nil(retry(failed))
+      assert.is_true(app:must("jobs.retry", { id = interrupted.id }))
+    end
+  )
+
   it("is completed by a late success after it has become a dead letter", function()
     local app = planned "9, attempts = 1"
     app:pass(10)

@@ -255,8 +255,8 @@ function M.lines(preview)
     note_names(
       (
         "warning:  any job that the overdue timers of %s push gets a new idempotency key, so other "
-        .. "services cannot tell that it is a duplicate. To keep the keys, restore with --app and "
-        .. "the current modules"
+        .. "services cannot tell that it is a duplicate. If you restore with --app and the current "
+        .. "modules, the release lists those jobs"
       ):format(table.concat(preview.new_keys, ", "))
     )
   end

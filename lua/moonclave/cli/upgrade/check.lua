@@ -141,6 +141,7 @@ return function(cluster, options, start)
       if levels[2] and levels[#levels] == report.level_max then
         check_next_level(report, node, options)
       end
+      steps.check_calls(report, app)
       if api and report.level < steps.LEVEL then steps.check_app(report, node, app, api) end
     else
       add(report.not_covered, "app", "the deployed app, which the replay has not reached")

@@ -1,5 +1,5 @@
--- Finds the upgrade steps of release 1.2.0 that show in a cluster's labels and in the files of its
--- app. None of them stops a node or a command, so they are warnings.
+-- Finds the upgrade steps that show in a cluster's labels and in the files of its app.
+-- None of them stops a node or a command, so they are warnings.
 local access = require "moonclave.cli.check.access"
 local add = require "moonclave.cli.upgrade.report".add
 local collections = require "moonclave.base.collections"
@@ -9,10 +9,11 @@ local load_scripts = require "moonclave.cli.upgrade.unprivileged"
 local modules = require "moonclave.cli.deploy.modules"
 local programs = require "moonclave.cli.check.api.program"
 local trim = require "moonclave.base.format".trim
+local uncompensated = require "moonclave.cli.check.uncompensated"
 
 local M = {}
 
----A cluster at this level has finished that upgrade.
+---A cluster at this level has taken the steps that M.check_app looks for.
 M.LEVEL = 7
 
 local SHIPPED = "^lua_modules/share/lua/5%.4/moonclave/"
@@ -96,7 +97,6 @@ local function check_findings(report, app)
     if gate.stops(one) and not known:find(place) then
       local text = "`moonclave check` predicts a wrong result, so this app could found no new "
         .. "cluster: %s"
-      if gate.is_never_excused(one) then text = "the next deploy would stop: %s" end
       add(report.warnings, "finding", text, gate.text_of(one))
     end
   end
@@ -114,6 +114,17 @@ local function check_access(report, node, app, rules)
   local text = "the next deploy will close %s, because a wildcard rule no longer covers such "
     .. "commands: name in api.access those that external workers or other clients need"
   add(report.warnings, "access", text, table.concat(closed, ", "))
+end
+
+---Adds a warning for each call of a workflow that would stop the next deploy.
+---@param report table
+---@param app { bundle: string }
+function M.check_calls(report, app)
+  local subject = gate.load { bundle = app.bundle, level = report.level }
+  local served = subject.machine and subject.machine:names() or {}
+  for _, one in ipairs(uncompensated.find(subject.files, served)) do
+    add(report.warnings, "deploy", "the next deploy would stop: %s", gate.text_of(one))
+  end
 end
 
 ---Adds the findings to the report. It must have those of the other checks, which are not repeated.

@@ -4,6 +4,7 @@
 --
 --   state.calls[key]  a job that is delayed, ready or taken. keys.lua finds it by its id
 --   state.dead[id]    a dead letter: the job's last record, with the `failure`
+--   state.migrated    the time at which this version has taken over from one without derived keys
 local calls = require "moonclave.runner.calls"
 local claims = require "moonclave.runner.claims"
 local failures = require "moonclave.failures"
@@ -29,6 +30,24 @@ local function roll_back_to_1(state, ctx)
   local text = "the queue %s has keys with a salt, which version 1 of the module cannot use: "
     .. "deploy the older app with the current modules instead"
   error(text:format(ctx.name), 0)
+end
+
+local function migrate(state, _, ctx)
+  state.migrated = ctx.time
+  return state
+end
+
+-- Version 2 gives a dead letter the key of its id, so the operator must learn of its former key.
+local function roll_back_to_2(state)
+  state.migrated = nil
+  for id in pairs(state.keys or {}) do
+    local dead = state.dead[id]
+    if dead and dead.key then
+      local text = "a retry has another idempotency key than %s, so ask the service first. %s"
+      dead.failure = values.cut(text:format(dead.key, dead.failure))
+    end
+  end
+  return state
 end
 
 local function optional(min, max) return { type = "integer?", min = min, max = max } end
@@ -129,7 +148,7 @@ local function add_timer_key(state, job, command, text, ctx)
   local schedule = ctx._running_schedule()
   local run = key(state.salt or ctx.name, schedule or ctx.timer, ctx.due)
   keys.derive(state, job, run, key(command.group or "", command.delay_ms or 0, text or ""))
-  if ctx.epoch > 0 then review.note_push(job, text or "", ctx) end
+  if ctx.epoch > 0 then review.note_push(state, job, text or "", ctx) end
 end
 
 -- Returns an open job as `list` shows it.
@@ -192,9 +211,11 @@ return function(name, given)
 
   local M = {
     kind = "queue",
-    version = 2,
+    version = 3,
     init = init,
-    rollback = { [2] = roll_back_to_1 },
+    migrate = migrate,
+    importable = { [2] = true },
+    rollback = { [2] = roll_back_to_1, [3] = roll_back_to_2 },
     health = health,
     review = function(state, occasion, ctx) return review.run(world(state, ctx), occasion) end,
     declare = copy(DECLARE),
@@ -309,9 +330,22 @@ return function(name, given)
 
   M.failures = {
     items = function(state) return state.dead end,
-    retry = function(state, id, ctx) M.commands.retry(state, { id = id }, ctx) end,
     dismiss = function(state, id, ctx) M.commands.delete(state, { id = id }, ctx) end,
   }
+
+  -- An operator may retry all failed work at once, which must not repeat an only attempt that has
+  -- probably had its effect.
+  function M.failures.retry(state, id, ctx)
+    local dead = state.dead[id]
+    local why = dead.failure == values.INTERRUPTED and "was interrupted"
+      or id <= ctx.epoch and "may have been retried since the restored backup"
+    if why and calls.is_once(world(state, ctx), dead) then
+      local text = "the job %d has attempts = 1, and %s: ask the other service, and then dismiss "
+        .. "it, or send %s.retry with its id"
+      reject("conflict", text:format(id, why, name))
+    end
+    M.commands.retry(state, { id = id }, ctx)
+  end
 
   function M.failures.describe(state, id)
     local job = state.dead[id]

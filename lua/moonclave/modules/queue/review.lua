@@ -13,6 +13,7 @@ local OF_OPEN_JOBS = {
 }
 
 local IDS_SHOWN = 100
+local RESTORE_MS_MAX = 86400000
 local HOW =
   "`%s.list { id = ID }` in the REPL shows a job, and `%s.delete { id = ID }` removes it"
 local BEFORE_RELEASE = {
@@ -24,8 +25,8 @@ local BEFORE_RELEASE = {
   {
     code = "new_keys",
     severity = "critical",
-    message = "%s from repeating or newly set timers, or with a new id or a time in the body, may "
-      .. "have run under another idempotency key since the backup",
+    message = "%s from repeating or newly set timers, from those of an older module, or with a new "
+      .. "id or a time in the body, may have run under another idempotency key since the backup",
   },
   {
     code = "timer_jobs",
@@ -36,12 +37,14 @@ local BEFORE_RELEASE = {
 
 ---Notes in a job that a timer pushes after a restore whether its key may be new. The timer may
 ---itself be new. If it repeats, it leaves out runs, and does their work in another. And any long
----number in the body's `text` may be a new id.
-function M.note_push(job, text, ctx)
+---number in the body's `text` may be a new id. If the restore has brought this version of the
+---module, an older one has run the timer before, until the restore was complete.
+function M.note_push(state, job, text, ctx)
   job.was_held = ctx._holds_work
   job.may_have_new_key = ctx.timer > ctx.epoch
     or timers.is_pending(ctx, ctx.timer)
     or text:find "%d%d%d%d%d%d%d%d%d%d" ~= nil
+    or state.migrated and ctx.due < state.migrated + RESTORE_MS_MAX
     or nil
 end
 

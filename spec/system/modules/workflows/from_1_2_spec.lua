@@ -1,4 +1,4 @@
--- Workflows that the module of 1.2.0 has begun, after the next deploy and after its rollback.
+-- Workflows and jobs that the modules of 1.2.0 have begun, after the next deploy and after its rollback.
 local machines = require "native.machine"
 local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
@@ -6,6 +6,9 @@ local workflows = require "support.units.workflows"
 
 local SOURCE = [[
   local function charge(flow) flow:call("charge", nil, { compensation = "refund" }) end
+  local jobs = fsm.use("jobs", require "moonclave.queue")
+  function fsm.commands.plan(_, _, ctx) ctx.after(10, "pay") end
+  function fsm.commands.pay() jobs.push { body = 1 } end
   local function wait(flow) return flow:wait("go", 86400000) end
   function flows.define.calling(flow) charge(flow) end
   function flows.define.waiting(flow) charge(flow) wait(flow) end
@@ -41,7 +44,9 @@ end
 
 local function upgrade()
   local source = workflows.source(SOURCE:format "{ compensation = false }", OPTIONS)
-  deploy(assert(machines.bundle { ["fsm.lua"] = source }))
+  local bundle = assert(machines.bundle { ["fsm.lua"] = source })
+  deploy(bundle)
+  return bundle
 end
 
 -- Answers calls for some rounds. Each key may come only once.
@@ -130,6 +135,28 @@ describe("with the workflows of 1.2.0,", function()
       return app:take "charge"[1].key
     end
     assert.equal(first_key(false), first_key(true))
+  end)
+
+  case("a release lists a timer's job if the restore has brought the new module", function()
+    app:must "plan"
+    local bundle = upgrade()
+    app.fence_offset, app.holds_work = 1 << 33, true
+    app:pass(10)
+    assert.matches("^jobs: 1 job .* older module", app:objections_to_release(bundle))
+  end)
+
+  case("a rollback says in a timer's dead letter that a retry has another key", function()
+    upgrade()
+    app:must "plan"
+    app:pass(10)
+    local call = app:must("jobs.work", { actions = { "job" } }).calls[1]
+    local answer = { key = call.key, token = call.token, error = { code = "down" } }
+    app:must("jobs.work", { answers = { answer } })
+    deploy(old, true)
+    assert.matches(
+      "another idempotency key than " .. call.key,
+      app:query "jobs.dead".jobs[1].failure
+    )
   end)
 
   case("a waiting call does not count as restored because of an earlier restore", function()

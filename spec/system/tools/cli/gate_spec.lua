@@ -193,6 +193,8 @@ describe("a finding that predicts a wrong result", function()
       local code = [[local flows = fsm.use("flows", require "moonclave.workflows")
       function flows.define.join(flow) flow:call("mail", 1, %s) end]]
       local _ <close> = start(code:format "nil")
+      local _, report = cluster.moonclave("upgrade", "check", "--addr=" .. c:address "n1")
+      has(report, "the next deploy would stop: fsm.lua:5: the call of `mail`")
       has(deploy(1, code:format "{}"), "the call of `mail` does not say", "[compensation]")
       deploy(0, code:format "{ compensation = false }")
       expect.exit(0, cluster.moonclave("rollback", "--yes", "--addr=" .. c:address "n1"))

@@ -269,7 +269,7 @@ describe("data that an expiry, a timer and keep_ms have removed", function()
       local file, flows = path "lost.jsonl", export "--table=flows"
       offline("export", file, "--backup", path "archive", "--to", moment)
       local text = expect.exit(1, online("import", file, "--mode=missing", "--yes"))
-      assert_has(text, "the data of version 1 of the app, the cluster runs version 2")
+      assert_has(text, "the data of version 1 of the app, the cluster runs version 3")
       shell.write(file, (shell.read(file):gsub('"version":1', '"version":2', 1)))
       text = must("import", file, "--mode=missing", "--dry-run")
       assert_has(text, "deletes: 2 keys whose expiry has passed")
