@@ -1,4 +1,4 @@
--- Workflows and jobs that the modules of 1.2.0 have begun, after the next deploy and after its rollback.
+-- Work that the modules of 1.2.0 have begun, after the next deploy and after its rollback.
 local machines = require "native.machine"
 local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
