@@ -8,6 +8,7 @@ local M = {}
 
 M.RULE = "compensation"
 
+local MODULE_VERSION = 6 -- An app may pin an older module, which lacks `irreversible`.
 local OPTIONS = { "compensation", "irreversible" }
 local TEXT = "%s does not say what becomes of its effect if the workflow fails: give it the option "
   .. '{ compensation = "NAME" }, or { compensation = false } if the effect may stay, or '
@@ -71,20 +72,20 @@ end
 ---@return boolean
 local function is_function(node) return node ~= nil and tree.value_of(node).kind == "function" end
 
----Returns false also if the app has its own copy of the module, which may lack the options.
----@param files table<string, string>
 ---@param served table machine:names()
 ---@return boolean
-local function has_workflows(files, served)
-  local kinds = collections.pluck(served.modules and served.modules.list or {}, "kind")
-  return collections.contains(kinds, "workflows") and not files["moonclave/workflows/init.lua"]
+local function has_workflows(served)
+  for _, module in ipairs(served.modules and served.modules.list or {}) do
+    if module.kind == "workflows" and module.version >= MODULE_VERSION then return true end
+  end
+  return false
 end
 
 ---@param files table<string, string>
 ---@param served table machine:names()
 ---@return moonclave.cli.check.finding[]
 function M.find(files, served)
-  local trees = has_workflows(files, served) and source.trees(files, "fsm.lua") or {}
+  local trees = has_workflows(served) and source.trees(files, "fsm.lua") or {}
   local findings, is_set, has_own_call = {}, {}, false
   for _, file in ipairs(trees) do
     for _, node in ipairs(file.nodes) do

@@ -120,7 +120,8 @@ end
 ---@param report table
 ---@param app { bundle: string }
 function M.check_calls(report, app)
-  local subject = gate.load { bundle = app.bundle, level = report.level }
+  local bundle = M.with_own_modules(fsm.files(app.bundle))
+  local subject = gate.load { bundle = bundle, level = report.level }
   local served = subject.machine and subject.machine:names() or {}
   for _, one in ipairs(uncompensated.find(subject.files, served)) do
     add(report.warnings, "deploy", "the next deploy would stop: %s", gate.text_of(one))

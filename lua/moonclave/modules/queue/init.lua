@@ -42,8 +42,9 @@ local function roll_back_to_2(state)
   state.migrated = nil
   for id in pairs(state.keys or {}) do
     local dead = state.dead[id]
-    if dead and dead.key then
-      local text = "a retry has another idempotency key than %s, so ask the service first. %s"
+    if dead and dead.key and not dead.failure:find(dead.key, 1, true) then
+      local text =
+        "a retry may have another idempotency key than %s, so ask the service first. %s"
       dead.failure = values.cut(text:format(dead.key, dead.failure))
     end
   end

@@ -1,7 +1,9 @@
 -- Work that the modules of 1.2.0 have begun, after the next deploy and after its rollback.
+local fsm = require "moonclave.fsmcore"
 local machines = require "native.machine"
 local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
+local uncompensated = require "moonclave.cli.check.uncompensated"
 local workflows = require "support.units.workflows"
 
 local SOURCE = [[
@@ -157,6 +159,12 @@ describe("with the workflows of 1.2.0,", function()
       "another idempotency key than " .. call.key,
       app:query "jobs.dead".jobs[1].failure
     )
+  end)
+
+  case("check demands no option that the pinned module lacks", function()
+    assert.same({}, uncompensated.find(fsm.files(old), app.machine:names()))
+    assert.equal(0, #uncompensated.find(fsm.files(upgrade()), app.machine:names()))
+    assert.equal(1, #uncompensated.find(fsm.files(old), app.machine:names()))
   end)
 
   case("a waiting call does not count as restored because of an earlier restore", function()

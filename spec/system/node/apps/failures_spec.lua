@@ -64,6 +64,9 @@ describe("background work that fails", function()
     has(run(c, "failures", "timer:work"), 'arguments  { name = "timer" }')
 
     deploy(c, "IS_CORRECTED = false", "IS_CORRECTED = true")
+    -- The job has one attempt, and may have been retried since the backup.
+    has(run(c, "failures", "jobs", "--retry", "--all"), "send jobs.retry with its id")
+    run(c, "repl", "-e", "jobs.retry { id = jobs.dead {}.jobs[1].id }")
     for _, kind in ipairs(KINDS) do
       assert.equal(0, select(2, run(c, "failures", kind, "--retry", "--all")))
     end
