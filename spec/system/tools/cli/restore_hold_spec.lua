@@ -363,7 +363,8 @@ describe("the hold after a restore", function()
       return json.decode(c:http("n1", "POST", "/v1/query/orders", "{}").body)
     end
     assert.same({ a = "shipped", b = "new" }, orders())
-    must("restore", "--release")
+    -- The app's timers read the state, so the release stops for their jobs.
+    must("restore", "--release", "--force")
     cluster.eventually("b times out", function() return orders().b == "refunded" end)
     assert.equal("shipped", orders().a)
   end
