@@ -753,7 +753,7 @@ describe("a workflow is suspended, and keeps its earlier command,", function()
     {
       "by a wrong option",
       'flow:call("x", 1, { timeout = 5 })',
-      "there is no option timeout, only attempts, compensation, group, lease_ms",
+      "there is no option timeout, only attempts, compensation, group, irreversible, lease_ms",
     },
     {
       "by a compensation whose arguments its command would reject",
