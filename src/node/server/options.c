@@ -3,6 +3,8 @@
 
 #include "base/msgpack/mp.h"
 #include "base/uri.h"
+#include "node/server/internal.h"
+#include "replicated/codecs/json.h"
 
 #include <stdlib.h>
 
@@ -52,6 +54,17 @@ static double number_of(struct slice value, bool in_url)
                                    : -1;
 }
 
+static enum error_code set_consistency(struct request *request, struct slice name,
+                                       struct error *error)
+{
+    if (!slice_is_listed(name, "linearizable, lease, stale"))
+        return error_set(error, ERROR_BAD_REQUEST, "consistency is linearizable, lease or stale");
+    request->consistency = slice_is(name, "lease")   ? CONSISTENCY_LEASE
+                           : slice_is(name, "stale") ? CONSISTENCY_STALE
+                                                     : CONSISTENCY_LINEARIZABLE;
+    return ERROR_OK;
+}
+
 /* Reads the options that every request has: `consistency` and `timeout`. */
 static enum error_code read_common(struct slice options, bool in_url, struct request *request,
                                    struct error *error)
@@ -59,10 +72,8 @@ static enum error_code read_common(struct slice options, bool in_url, struct req
     struct slice value, name = {0};
     (void)mp_get_string(options, "consistency", &name);
     if (mp_map_get(options, "consistency", &value) &&
-        !slice_is_listed(name, "linearizable, lease, stale"))
-        return error_set(error, ERROR_BAD_REQUEST, "consistency is linearizable, lease or stale");
-    if (slice_is(name, "lease")) request->consistency = CONSISTENCY_LEASE;
-    if (slice_is(name, "stale")) request->consistency = CONSISTENCY_STALE;
+        set_consistency(request, name, error) != ERROR_OK)
+        return ERROR_BAD_REQUEST;
     if (!mp_map_get(options, "timeout", &value)) return ERROR_OK;
     double seconds = number_of(value, in_url);
     if (!(seconds > 0 && seconds <= SECONDS_MAX))
@@ -85,6 +96,15 @@ enum error_code options_set_live(struct live_options *live, struct slice after, 
     return ERROR_OK;
 }
 
+/* The client libraries report a command in a session under the key "$session.ID.SEQUENCE", with
+ * which any client may retry it. Returns false for other keys. */
+static bool read_session_key(struct slice key, struct request *request)
+{
+    return slice_take_prefix(&key, "$session.") &&
+           options_number(slice_split(&key, '.'), &request->session) && request->session > 0 &&
+           options_number(key, &request->sequence);
+}
+
 /* Checks the options for exactly-once execution. The request's session and sequence are set, or 0
  * if not given. */
 static enum error_code set_once(struct request *request, bool keyed, struct slice key,
@@ -95,7 +115,8 @@ static enum error_code set_once(struct request *request, bool keyed, struct slic
     if (request->session != 0 && keyed)
         return error_set(error, ERROR_BAD_REQUEST,
                          "a command is in a session or under a key, not both");
-    return keyed ? request_key(request, key, 0, error) : ERROR_OK;
+    return keyed && !read_session_key(key, request) ? request_key(request, key, 0, error)
+                                                    : ERROR_OK;
 }
 
 /* ---- HTTP ---- */
@@ -152,6 +173,66 @@ enum error_code options_read_headers(const struct http_request *http, struct req
     if (code == ERROR_OK) code = read_header(http, "moonclave-sequence", &request->sequence, error);
     if (code == ERROR_OK) code = http_idempotency_key(http, &key, error);
     return code == ERROR_OK ? set_once(request, key.size > 0, key, error) : code;
+}
+
+enum error_code options_read_calls(const struct http_request *http, struct request *shared,
+                                   struct error *error)
+{
+    struct slice key;
+    enum error_code code = options_read_query(http->query, shared, NULL, error);
+    if (code == ERROR_OK) code = read_header(http, "moonclave-session", &shared->session, error);
+    if (code == ERROR_OK) code = read_header(http, "moonclave-sequence", &shared->sequence, error);
+    if (code == ERROR_OK) code = http_idempotency_key(http, &key, error);
+    if (code != ERROR_OK || (key.size == 0 && shared->sequence == 0)) return code;
+    return error_set(error, ERROR_BAD_REQUEST,
+                     "each command has its own key or sequence number: put it into its line");
+}
+
+/* The line's array has a head of one byte, and begins with the kind. Replacing both by another head
+ * leaves [name, arguments]. */
+enum error_code options_read_call(struct slice line, struct request *request, struct buffer *body,
+                                  struct error *error)
+{
+    struct error why;
+    buffer_clear(body);
+    if (json_to_call(line, body, &why) != ERROR_OK)
+        return error_set(error, why.code, "the call, read as JSON: %.400s", why.text);
+
+    struct mp_reader reader = mp_reader_of(buffer_slice(body));
+    struct slice kind = {}, name;
+    struct mp_item last = {.type = MP_NIL};
+    uint32_t count;
+    bool is_valid = mp_read_array(&reader, &count) && count <= 4 && mp_read_string(&reader, &kind);
+    struct slice call = mp_rest(&reader);
+    is_valid = is_valid && mp_read_string(&reader, &name) && mp_skip(&reader, NULL);
+    call.size -= mp_rest(&reader).size;
+    if (is_valid && count == 4) (void)mp_read(&reader, &last);
+
+    const bool is_query = slice_is(kind, "query"), is_text = last.type == MP_STRING;
+    const bool is_numbered = !is_query && last.type == MP_INTEGER && last.integer > 0;
+    if (!is_valid || !(is_query || slice_is(kind, "command")) ||
+        !(last.type == MP_NIL || is_text || is_numbered))
+        return error_set(
+            error, ERROR_BAD_REQUEST,
+            "a call is [\"command\", NAME, ARGUMENTS] or [\"query\", NAME, ARGUMENTS]. "
+            "A command may add its key or sequence number, and a query its consistency");
+    if (name.size > NAME_MAX_BYTES)
+        return error_set(error, ERROR_BAD_REQUEST, "the name of the call has more than %d bytes",
+                         NAME_MAX_BYTES);
+
+    request->kind = is_query ? REQUEST_QUERY : REQUEST_COMMAND;
+    if (is_numbered)
+        request->sequence = (uint64_t)last.integer;
+    else
+        request->session = 0;
+    const enum error_code code = !is_query ? set_once(request, is_text, last.string, error)
+                                 : is_text ? set_consistency(request, last.string, error)
+                                           : ERROR_OK;
+    memmove(body->data + 1, call.data, call.size);
+    body->data[0] = EMPTY_ARRAY + 2;
+    body->size = 1 + call.size;
+    request->body = buffer_slice(body);
+    return code;
 }
 
 static double duration_of(struct slice text) /* in seconds; negative: not a number with a unit */

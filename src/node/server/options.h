@@ -21,6 +21,13 @@ enum error_code options_read_query(struct slice query, struct request *request,
 enum error_code options_read_headers(const struct http_request *http, struct request *request,
                                      struct error *error);
 
+/* Reads the URL's options and the session of a request with many calls. */
+enum error_code options_read_calls(const struct http_request *http, struct request *shared,
+                                   struct error *error);
+/* Reads one of its lines into a copy of `shared`. Replaces `body` with [name, arguments]. */
+enum error_code options_read_call(struct slice line, struct request *request, struct buffer *body,
+                                  struct error *error);
+
 /* The options of a live query. Initially zero. */
 struct live_options {
     bool asked;        /* the query is live */

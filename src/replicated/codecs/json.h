@@ -28,6 +28,8 @@
 enum error_code json_to_value(struct slice json, struct buffer *out, struct error *error);
 /* Like json_to_value, but a null in an object is kept as nil. Apps and admin actions use this. */
 enum error_code json_to_arguments(struct slice json, struct buffer *out, struct error *error);
+/* Like json_to_arguments, for an array that contains arguments, and so may be one level deeper. */
+enum error_code json_to_call(struct slice json, struct buffer *out, struct error *error);
 /* Like json_to_arguments, but accepts NaN. This is the reverse of json_from_value. */
 enum error_code json_to_data(struct slice json, struct buffer *out, struct error *error);
 /* Like json_to_data, but "$bytes", "$bytes:..." and "$float" are ordinary keys. */

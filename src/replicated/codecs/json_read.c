@@ -423,8 +423,8 @@ static enum error_code read_json(struct slice json, struct reading how, struct b
     static const char byte_order_mark[] = "\xef\xbb\xbf";
     slice_take_prefix(&json, byte_order_mark);
     if (how.depth_max == 0) how.depth_max = VALUE_DEPTH_MAX;
-    assert(how.depth_max <= VALUE_DEPTH_MAX);
-    struct container open[VALUE_DEPTH_MAX];
+    assert(how.depth_max <= VALUE_DEPTH_MAX + 1);
+    struct container open[VALUE_DEPTH_MAX + 1];
     struct reader reader = {.text = json, .how = how, .out = out, .error = error, .open = open};
     const size_t size_before = out->size;
     size_t offset;
@@ -446,6 +446,12 @@ enum error_code json_to_value(struct slice json, struct buffer *out, struct erro
 enum error_code json_to_arguments(struct slice json, struct buffer *out, struct error *error)
 {
     return read_json(json, (struct reading){.nulls = true}, out, error);
+}
+
+enum error_code json_to_call(struct slice json, struct buffer *out, struct error *error)
+{
+    const struct reading how = {.nulls = true, .depth_max = VALUE_DEPTH_MAX + 1};
+    return read_json(json, how, out, error);
 }
 
 enum error_code json_to_data(struct slice json, struct buffer *out, struct error *error)

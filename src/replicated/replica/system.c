@@ -400,7 +400,7 @@ void system_replace(struct system *system, struct system *other, const struct ma
     struct sessions before = system->sessions;
     system->sessions = other->sessions;
     other->sessions = before;
-    sessions_end_all(&system->sessions);
+    sessions_end_all(&system->sessions, &before);
     system->sessions.clock_ms =
         system_time_ms(other, system->sessions.clock_ms) + system->rewind_ms;
 }

@@ -25,6 +25,13 @@ struct host_load host_load(const struct host *host)
     };
 }
 
+bool host_has_spare_session(const struct host *host)
+{
+    const struct sessions_use use = sessions_recent(&host->replica.system.sessions);
+    return use.count < host->settings.sessions_max / 2 &&
+           use.bytes < host->settings.session_bytes_max / 2;
+}
+
 void host_limits(const struct host *host, struct limits *limits)
 {
     const struct settings *settings = &host->settings;
@@ -49,10 +56,9 @@ void host_limits(const struct host *host, struct limits *limits)
         (struct limit_use){limit_peak_get(peaks->query_steps, now_us), settings->query_steps_max};
     of[LIMIT_VALUE_SIZE] =
         (struct limit_use){limit_peak_get(peaks->result, now_us), settings->value_bytes_max};
-    of[LIMIT_SESSION_REPLIES] =
-        (struct limit_use){host->replica.system.sessions.bytes.total, settings->session_bytes_max};
-    of[LIMIT_SESSIONS] =
-        (struct limit_use){host->replica.system.sessions.count.total, settings->sessions_max};
+    const struct sessions_use recent = sessions_recent(&host->replica.system.sessions);
+    of[LIMIT_SESSION_REPLIES] = (struct limit_use){recent.bytes, settings->session_bytes_max};
+    of[LIMIT_SESSIONS] = (struct limit_use){recent.count, settings->sessions_max};
     of[LIMIT_STATE] = (struct limit_use){load.state_bytes, settings->state_bytes_max};
     of[LIMIT_UNCOMMITTED] = (struct limit_use){uncommitted, settings->uncommitted_bytes_max};
     of[LIMIT_WAITING_REQUESTS] = (struct limit_use){load.waiting, settings->waiting_requests_max};

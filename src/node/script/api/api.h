@@ -196,6 +196,8 @@ struct outline_route {
 struct outline_route *outline_serves(const struct outline *outline,
                                      const struct http_request *request, size_t literals,
                                      bool *path_known);
+/* Returns true if a route takes precedence over the path of some command or query. */
+bool outline_replaces_calls(const struct outline *outline);
 /* Adds the methods of the routes that match `path` to a list such as "GET, HEAD". */
 void outline_add_methods(const struct outline *outline, struct slice path, size_t literals,
                          struct buffer *list);

@@ -403,6 +403,16 @@ struct outline_route *outline_serves(const struct outline *outline,
     return route != NULL ? &outline->served[route - outline->routes.list] : NULL;
 }
 
+bool outline_replaces_calls(const struct outline *outline)
+{
+    if (outline == NULL) return false;
+    const struct branch all = {.list = outline->routes.list, .end = outline->routes.count};
+    const struct branch v1 = follow_literal(all, slice_text("v1"));
+    const struct branch commands = follow_literal(v1, slice_text("command"));
+    const struct branch queries = follow_literal(v1, slice_text("query"));
+    return commands.first < commands.end || queries.first < queries.end;
+}
+
 static void add_method(struct buffer *list, struct slice method)
 {
     for (struct slice rest = buffer_slice(list); rest.size > 0; slice_take_prefix(&rest, " ")) {

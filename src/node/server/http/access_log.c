@@ -23,6 +23,8 @@ struct access_line {
     struct buffer fields; /* the start of a JSON object; each field ends with a comma */
     uint64_t indexes[INDEXES_MAX];
     size_t index_count;
+    struct access_line *calls; /* the lines of the calls in the request, or in an earlier one */
+    size_t call_count;
 };
 
 /* Appends a field with a text, which ends in "..." where it becomes too long or is not UTF-8.
@@ -126,10 +128,52 @@ void access_log_write(struct web_connection *connection, int status)
     line->index_count = 0;
 }
 
+void access_log_expect_calls(struct web_connection *connection, size_t count)
+{
+    struct access_line *line = connection->access;
+    if (line == NULL) return;
+    memory_free(line->calls);
+    line->calls = memory_zero(count, sizeof *line->calls);
+    line->call_count = count;
+}
+
+/* This and the next function let the call's line stand in for that of the request. */
+void access_log_begin_call(struct web_connection *connection, size_t position,
+                           const struct http_request *http, const struct request *call)
+{
+    struct access_line *whole = connection->access;
+    if (whole == NULL) return;
+    struct slice name = {};
+    (void)call_name(call->body, &name);
+    const char *method = call->kind == REQUEST_QUERY ? "query/NAME" : "command/NAME";
+    connection->access = &whole->calls[position];
+    access_log_begin(connection, http);
+    access_log_route(connection, NULL, operation_of_method(slice_text(method), &(struct slice){}),
+                     name);
+    access_log_caller(connection);
+    connection->access = whole;
+}
+
+void access_log_end_call(struct web_connection *connection, size_t position, int status,
+                         uint64_t index)
+{
+    struct access_line *whole = connection->access;
+    if (whole == NULL) return;
+    connection->access = &whole->calls[position];
+    if (index != 0) web_log_index(connection->base.server, connection, connection->id, index);
+    access_log_write(connection, status);
+    buffer_deinit(&connection->access->fields);
+    connection->access = whole;
+}
+
 void access_log_close(struct web_connection *connection)
 {
+    const int no_response = 499; /* as in nginx */
     if (connection->access == NULL) return;
-    access_log_write(connection, 499); /* nginx's status for a request without a response */
+    for (size_t i = 0; i < connection->access->call_count; i++)
+        access_log_end_call(connection, i, no_response, 0);
+    access_log_write(connection, no_response);
+    memory_free(connection->access->calls);
     buffer_deinit(&connection->access->fields);
     memory_free(connection->access);
     connection->access = NULL;

@@ -12,7 +12,7 @@
 #include "node/server/users.h"
 
 /* An empty piece is skipped, because an empty chunk ends the body. */
-static void append(struct web_connection *connection, struct slice bytes)
+void web_append_chunk(struct web_connection *connection, struct slice bytes)
 {
     struct buffer *out = net_stream_output(connection->base.stream);
     const bool is_chunk = bytes.size > 0 && http_accepts_chunks(connection->parser);
@@ -41,7 +41,7 @@ enum error_code web_write_stream(struct web_connection *connection,
     }
 
     connection->source = (struct web_source){.wanted = wanted, .context = context};
-    append(connection, piece->body);
+    web_append_chunk(connection, piece->body);
     net_stream_want_drained(connection->base.stream);
     return ERROR_OK;
 }
@@ -60,7 +60,7 @@ void web_fail_stream(struct web_connection *connection, const struct slice *fail
     if (failure != NULL && connection->streaming == STREAMING_EVENTS) {
         struct buffer event = {0};
         web_append_event(&event, WEB_FAILED_EVENT, *failure);
-        append(connection, buffer_slice(&event));
+        web_append_chunk(connection, buffer_slice(&event));
         buffer_deinit(&event);
     }
     connection_finish(&connection->base);
@@ -73,7 +73,7 @@ void web_expire_stream(struct web_connection *connection)
     if (connection->endless) {
         buffer_append_slice(out, reconnect);
     } else if (connection->streaming == STREAMING_EVENTS) {
-        append(connection, reconnect);
+        web_append_chunk(connection, reconnect);
         if (http_accepts_chunks(connection->parser)) buffer_append_text(out, HTTP_LAST_CHUNK);
     }
     connection_finish(&connection->base);

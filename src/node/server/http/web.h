@@ -34,6 +34,14 @@ struct web_charges {
     size_t inflated_bytes; /* of the body, so far */
 };
 
+/* The response to a request with many calls (calls.c). */
+struct web_calls {
+    size_t left;             /* the calls that have no outcome yet */
+    bool has_head;           /* the response has begun */
+    struct buffer lines;     /* the outcomes that are not sent yet */
+    struct deferred sending; /* of those lines */
+};
+
 struct web_connection {
     struct connection base;
     struct http_connection *parser;
@@ -69,6 +77,7 @@ struct web_connection {
     struct outline_route *stats_route;
     struct slice stats_name;
     struct web_charges charges;
+    struct web_calls calls;
     uint64_t shared_run;        /* from web_note_shared_run for that request, or 0 */
     struct access_line *access; /* owned; null without the access log */
 };
@@ -93,6 +102,10 @@ void web_send(struct web_connection *connection, const struct http_response *res
 void web_send_error(struct web_connection *connection, int status, const char *allowed,
                     const struct reply *error);
 
+/* Counts a response in the metrics. `is_for_app` says that it belongs to the app's traffic. */
+void web_count(struct server *server, enum metrics_route route, bool is_for_app, int status,
+               uint64_t took_us);
+
 /* Logs a `command_failed`, and returns a version of the error for clients that may not see its text
  * and traceback. */
 const struct reply *web_hide_failure(const struct web_connection *connection, struct slice failure);
@@ -114,7 +127,25 @@ void web_write(struct web_connection *connection, struct slice bytes, bool last)
  * `wanted` is then called later. */
 struct buffer *web_body(struct web_connection *connection);
 
-/* ---- stream.c: each of these may free the connection ---- */
+/* ---- calls.c ---- */
+
+/* Checks that the client may gather calls and open spare sessions. It may not if it could then
+ * bypass the limits of users, or a route of the app. Fails with FORBIDDEN or NOT_FOUND. */
+enum error_code calls_check_client(const struct web_connection *connection,
+                                   const struct http_request *http, struct error *error);
+/* Submits each line of the body as a call, and answers the request. `shared` has the client of all
+ * calls, and gets their options. After an error no call has been submitted. */
+enum error_code calls_begin(struct web_connection *connection, const struct http_request *http,
+                            struct request *shared, struct error *error);
+/* Discards the outcomes that are not sent yet. */
+void calls_clear(struct web_connection *connection);
+
+/* ---- stream.c ---- */
+
+/* Appends a piece of a response that web_send_stream_head has begun. */
+void web_append_chunk(struct web_connection *connection, struct slice bytes);
+
+/* Each of the following may free the connection. */
 
 /* Ends a handler's stream as complete, so that another request may follow. */
 void web_complete_stream(struct web_connection *connection);
@@ -132,6 +163,10 @@ void web_begin_live(struct web_connection *connection, const struct request *que
 
 /* ---- routes.c ---- */
 
+/* Rejects a command without a key or a session if api.require_key covers it. worker/load.lua does
+ * the same for routes. */
+enum error_code web_check_key(const struct outline *outline, const struct request *request,
+                              struct error *error);
 /* Records a DENIED event for a request whose client has no identity. */
 void web_deny(const struct web_connection *connection, const struct http_request *http);
 
@@ -216,7 +251,14 @@ void access_log_route(struct web_connection *connection, const struct outline_ro
 /* Adds the caller. Before a request is identified, its connection may have an earlier caller. */
 void access_log_caller(struct web_connection *connection);
 void access_log_write(struct web_connection *connection, int status);
-/* Writes the line of a request that has got no response, and frees the line's memory. */
+/* These write a line for each of a request's `count` calls, like that of a single request. `index`
+ * is that of the call's log entry, or 0. */
+void access_log_expect_calls(struct web_connection *connection, size_t count);
+void access_log_begin_call(struct web_connection *connection, size_t position,
+                           const struct http_request *http, const struct request *call);
+void access_log_end_call(struct web_connection *connection, size_t position, int status,
+                         uint64_t index);
+/* Writes the lines of a request that has got no response, and frees their memory. */
 void access_log_close(struct web_connection *connection);
 
 /* ---- stamp.c ---- */

@@ -67,6 +67,7 @@ void sessions_deinit(struct sessions *sessions)
 {
     state_free(sessions->tree);
     memory_free(sessions->slots);
+    memory_free(sessions->ended);
     shares_deinit(&sessions->count);
     shares_deinit(&sessions->bytes);
     idempotency_deinit(&sessions->keys);
@@ -238,9 +239,42 @@ void sessions_attach(struct sessions *sessions, uint64_t id, struct state_table 
     shares_add(&sessions->bytes, session->owner, session->bytes);
 }
 
+static void note_ended(struct sessions *sessions, const struct session *session)
+{
+    if (sessions->ended == NULL)
+        sessions->ended = memory_zero(ENDED_SESSIONS_KEPT, sizeof *sessions->ended);
+    sessions->ended[sessions->ended_count++ % ENDED_SESSIONS_KEPT] =
+        (struct ended_session){session->id, session->highest};
+}
+
+/* After a restore, a session is listed both as it was in the backup and as it was before. */
+bool sessions_ended_before(const struct sessions *sessions, uint64_t id, uint64_t sequence)
+{
+    bool is_listed = false;
+    for (size_t i = 0; i < sessions->ended_count && i < ENDED_SESSIONS_KEPT; i++) {
+        if (sessions->ended[i].id != id) continue;
+        if (sessions->ended[i].highest >= sequence) return false;
+        is_listed = true;
+    }
+    return is_listed;
+}
+
+struct sessions_use sessions_recent(const struct sessions *sessions)
+{
+    struct sessions_use use = {};
+    for (uint32_t slot = sessions->newest; slot != 0; slot = sessions->slots[slot - 1].previous) {
+        const struct session *session = &sessions->slots[slot - 1];
+        if (sessions->clock_ms - session->active_ms > sessions->keys.min_ms) break;
+        use.count++;
+        use.bytes += session->bytes;
+    }
+    return use;
+}
+
 static void close_session(struct sessions *sessions, struct session *session)
 {
     uint32_t slot = state_table_tag(session->table);
+    note_ended(sessions, session);
     unlink_session(sessions, session);
     shares_remove(&sessions->count, session->owner, 1);
     shares_remove(&sessions->bytes, session->owner, session->bytes);
@@ -331,10 +365,12 @@ void sessions_extend(struct sessions *sessions, uint64_t by_ms)
     }
 }
 
-void sessions_end_all(struct sessions *sessions)
+void sessions_end_all(struct sessions *sessions, const struct sessions *before)
 {
     while (sessions->oldest != 0)
         close_session(sessions, &sessions->slots[sessions->oldest - 1]);
+    for (uint32_t slot = before->oldest; slot != 0; slot = before->slots[slot - 1].next)
+        note_ended(sessions, &before->slots[slot - 1]);
 }
 
 bool sessions_erase(struct sessions *sessions)

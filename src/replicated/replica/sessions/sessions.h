@@ -65,6 +65,12 @@ struct session {
     uint32_t previous, next; /* slot + 1, ordered by last use; `next` also links free slots */
 };
 
+/* A session that has ended, and the highest sequence that it has run. */
+struct ended_session {
+    uint64_t id, highest;
+};
+#define ENDED_SESSIONS_KEPT 4096
+
 struct sessions {
     struct state *tree;
     struct state_table *open;
@@ -77,6 +83,11 @@ struct sessions {
     uint32_t slot_count, free, oldest, newest;
     size_t slot_capacity;
     struct shares count, bytes; /* of open sessions, by owner */
+
+    /* A ring of the sessions that have ended last. It is neither saved nor hashed, so it differs
+     * between nodes, and must not affect an entry's outcome. */
+    struct ended_session *ended;
+    size_t ended_count; /* of all that were ever added */
 };
 
 void sessions_init(struct sessions *sessions);
@@ -113,8 +124,15 @@ enum error_code sessions_apply(struct sessions *sessions, const struct settings 
                                const struct raft_entry *entry, uint64_t id_offset,
                                struct buffer *reply);
 
-/* Closes all sessions. Idempotency keys are kept. */
-void sessions_end_all(struct sessions *sessions);
+/* Closes all sessions of a backup, which replace the sessions `before`. Keeps its keys. */
+void sessions_end_all(struct sessions *sessions, const struct sessions *before);
+/* Returns true if this node remembers that the session has ended before it ran this sequence. */
+bool sessions_ended_before(const struct sessions *sessions, uint64_t id, uint64_t sequence);
+
+/* Returns the number and the bytes of the sessions that were used within idempotency_min_ms. */
+struct sessions_use {
+    uint64_t count, bytes;
+} sessions_recent(const struct sessions *sessions);
 
 /* Erases kept replies for a purge, some milliseconds' worth at a time. Returns true if none is
  * left. A retry of such a command is rejected with SEQUENCE_TOO_OLD, so it is never run again. */
