@@ -24,6 +24,7 @@ files["examples/counter"] = { std = "fsm" }
 files["lua/moonclave/modules"] = { std = "fsm", read_globals = { debug = { fields = { "traceback" } } } }
 files["src/template"] = { std = "+fsm+busted" }
 files["scripts/bench/apps/tarantool.lua"] = { std = "luajit", read_globals = { "box" } }
+files["scripts/bench/apps/bank.lua"] = { std = "fsm" }
 files["scripts/bench/apps/bulk.lua"] = { std = "fsm" }
 files["scripts/bench/apps/pages.lua"] = { std = "fsm" }
 files["scripts/bench/apps/ranges.lua"] = { std = "fsm" }

@@ -1,7 +1,10 @@
--- `make bench`: what a request costs the leader and a follower, and what clients get, beside Redis,
--- Tarantool, etcd, dqlite and Postgres. README.md describes the conditions.
+-- `make bench`: what programs get through the shipped clients, and what a request costs over the
+-- private protocol, beside Redis, Tarantool, etcd, dqlite and Postgres. README.md describes the
+-- conditions.
 local accounts = require "scripts.bench.support.accounts"
+local baseline = require "scripts.bench.support.baseline"
 local callgrind = require "support.measure.callgrind"
+local calls = require "scripts.bench.support.calls"
 local cluster = require "support.cluster"
 local connect = require "scripts.bench.support.batches"
 local datasets = require "scripts.bench.support.datasets"
@@ -19,15 +22,19 @@ local options = kit.options {
   { "scale", 10, "the scale of the section pgbench" },
   { "branches", 100, "the scale of the section accounts" },
   { "rows", 500000, "the rows of the section import" },
-  { "without", "", "leave these out: redis,tarantool,etcd,dqlite,postgres" },
+  { "without", "", "leave these out: release,redis,tarantool,etcd,dqlite,postgres" },
+  baseline.option "1.2.0",
 }
 options.leader = true -- Redis, Tarantool and Postgres accept writes nowhere else
 
 local BATCH, CLIENTS = 32, 64
+local PRIVATE =
+  "Moonclave is called over its private protocol, and not through a client library."
 local MEMORY_KEYS = kit.shrunk(200000)
 local VALKEY = systems.current "valkey-server"
 local TITLES = {
   moonclave = "Moonclave",
+  release = "the other",
   redis = VALKEY and "Valkey" or "Redis",
   tarantool = "Tarantool",
   etcd = "etcd",
@@ -63,6 +70,33 @@ local function new(name, tls, app)
     or systems[name] { tls = tls, replica = true, program = name == "redis" and VALKEY }
   c.name, c.title = name, TITLES[name]
   return c
+end
+
+-- ---- through the shipped clients ----
+
+-- Returns the named systems that take part, as a list of bench.Subject.
+local function subjects_of(names)
+  local subjects = {}
+  for i, name in ipairs(present(names)) do
+    subjects[i] = { name = name, system = name, title = TITLES[name] }
+    if name == "moonclave" then subjects[i].flags = kit.split(options.flags) end
+    if name == "release" then
+      baseline.choose(options)
+      subjects[i].system, subjects[i].program = "moonclave", options.against
+      subjects[i].title = systems.version(options.against) or TITLES.release
+    end
+  end
+  return subjects
+end
+
+-- The first table is the README's, so its rounds are longer than those of its variants.
+local function calls_section(name)
+  local seconds = name == "calls" and options.seconds or options.seconds / 2
+  local function body()
+    local subjects = subjects_of "moonclave,release,postgres,redis,etcd"
+    measured[name] = calls.measure(calls.VARIANTS[name], subjects, seconds, new_table)
+  end
+  return { name, body }
 end
 
 -- ---- the cost of a request for each role ----
@@ -152,7 +186,7 @@ local function costs(caption, method)
     head[i + 2] = TITLES[name]
   end
   head[#head + 1] = "leader against " .. TITLES.redis
-  local rows = new_table(caption, head)
+  local rows = new_table(caption .. "\n" .. PRIVATE, head)
   for _, tls in ipairs { true, false } do
     for _, suite in ipairs(SUITES) do
       local group <close> = kit.group()
@@ -234,9 +268,10 @@ end
 
 local function new_rates(caption, clients)
   return new_table(
-    ("%s: %s with one request in flight."):format(
+    ("%s: %s with one request in flight.\n%s"):format(
       caption,
-      clients or CLIENTS .. " clients at the leader, each"
+      clients or CLIENTS .. " clients at the leader, each",
+      PRIVATE
     ),
     {
       "",
@@ -298,16 +333,9 @@ local function rates()
     for _, c in ipairs(writers) do
       kit.fill(c, work.keys, work.size)
     end
-    local written = kit.alternate(writers, measure)
-    add_rates(puts, tls, writers, written)
+    add_rates(puts, tls, writers, kit.alternate(writers, measure))
     work.gets, work.seconds = true, options.seconds / 2
-    local read = kit.alternate(group, measure)
-    add_rates(gets, tls, group, read)
-    if tls then
-      measured.puts, measured.gets = written, read
-    else
-      measured.plain_puts = written
-    end
+    add_rates(gets, tls, group, kit.alternate(group, measure))
   end
 end
 
@@ -317,7 +345,7 @@ local function one_writer()
   for i, name in ipairs(present "moonclave,dqlite") do
     subjects[i] = { name = name, title = TITLES[name] }
   end
-  measured.one_writer = kit.alternate(subjects, function(subject)
+  local results = kit.alternate(subjects, function(subject)
     if subject.name == "dqlite" then return dqlite.measure(256, seconds) end
 
     local c <close> = new("moonclave", false)
@@ -325,7 +353,7 @@ local function one_writer()
     return kit.measure(c, { clients = 1, keys = 1000000, size = 256, seconds = seconds })
   end)
   local rows = new_rates("Puts of 256 bytes to random keys", "one client at the leader,")
-  add_rates(rows, false, subjects, measured.one_writer)
+  add_rates(rows, false, subjects, results)
 end
 
 local function transactions()
@@ -344,17 +372,17 @@ local function transactions()
     pgbench.verify(c, scale, counts[c.name])
   end
   add_rates(new_rates("pgbench's transaction at scale " .. scale), true, group, results)
-  measured.pgbench = results
 end
 
 -- ---- SQL tables ----
 
 local function sql_transactions()
-  local rows = new_table("pgbench with SQL tables, without TLS.", { "what", "measured" })
+  local rows =
+    new_table("pgbench with SQL tables, without TLS.\n" .. PRIVATE, { "what", "measured" })
   local function row(title, value, unit)
     table.insert(rows, { title, kit.number(value) .. unit })
   end
-  measured.accounts = accounts {
+  accounts {
     scale = kit.shrunk(options.branches),
     flags = kit.split(options.flags),
     with_postgres = not absent.postgres,
@@ -477,23 +505,20 @@ local function memory()
     caption:format(kit.number(MEMORY_KEYS)),
     { "", "empty, MiB", "with the keys, MiB" }
   )
-  measured.memory = {}
   for _, name in ipairs(present "moonclave,redis,tarantool,etcd") do
     local c <close> = new(name, false)
     c:start()
     local empty = resident_mib(c)
     kit.fill(c, MEMORY_KEYS, 256)
-    local filled = resident_mib(c)
-    measured.memory[name] = { { mib = filled } }
-    table.insert(rows, { c.title, empty, filled })
+    table.insert(rows, { c.title, empty, resident_mib(c) })
   end
 end
 
 -- ---- the report ----
 
--- Returns the peers with their versions: as one text, and by name without the patch level.
+-- Returns the peers with their versions.
 local function versions()
-  local list, titles = {}, {}
+  local list = {}
   local programs = {
     redis = { VALKEY or "redis-server" },
     tarantool = systems.TARANTOOL,
@@ -503,15 +528,16 @@ local function versions()
   for _, name in ipairs(present "redis,tarantool,etcd,dqlite,postgres") do
     local version = name == "dqlite" and dqlite.version()
       or programs[name] and systems.version(table.unpack(programs[name]))
-    if version then
-      list[#list + 1] = TITLES[name] .. " " .. version
-      titles[name] = list[#list]:gsub("%.%d+$", "")
-    end
+    if version then list[#list + 1] = TITLES[name] .. " " .. version end
   end
-  return table.concat(list, ", "), titles
+  return table.concat(list, ", ")
 end
 
 kit.main({
+  calls_section "calls",
+  calls_section "tls",
+  calls_section "follower",
+  calls_section "large",
   { "instructions", instructions },
   { "time", time },
   { "loops", loops },
@@ -524,8 +550,7 @@ kit.main({
   { "renewals", renewal_costs },
   { "failover", failover },
 }, function()
-  local peers, titles = versions()
-  print(("%s. %s"):format(kit.machine(), peers))
+  print(("%s. %s"):format(kit.machine(), versions()))
   print(
     ("All nodes and clients share these cores. Times and rates are medians of %d rounds."):format(
       options.rounds
@@ -539,10 +564,5 @@ kit.main({
     print("\n" .. rows.caption)
     kit.markdown(rows)
   end
-  summary(measured, titles, {
-    scale = kit.shrunk(options.scale),
-    branches = kit.shrunk(options.branches),
-    rows = kit.shrunk(options.rows),
-    keys = MEMORY_KEYS,
-  })
+  summary(measured, TITLES, kit.shrunk(options.rows))
 end)

@@ -54,17 +54,10 @@ end
 
 -- ---- nodes ----
 
--- Replaces cluster:http for the GET requests with which a cluster with a certificate is observed.
-local function get_with_curl(c, name, _, path)
-  local url = ("https://127.0.0.1:%d%s"):format(c.nodes[name].http_port, path)
-  local header = "authorization: " .. c.headers.authorization
-  local code, body = cluster.execute("curl", { "-fsk", "--noproxy", "*", "-H", header, url })
-  return code == 0 and { status = 200, body = body } or nil
-end
-
 -- Returns a cluster that is not yet started, whose nodes have a public port.
 local function new_cluster(nodes, program, flags, has_certificate)
-  local c = systems.moonclave { nodes = nodes, secret = true, flags = flags }
+  local c =
+    systems.moonclave { nodes = nodes, secret = true, https = has_certificate, flags = flags }
   c.app = c.folder .. "/app"
   shell.must("cp -R scripts/bench/apps/strangers %s", shell.quote(c.app))
   local line = "console.log(1);\n"
@@ -73,12 +66,6 @@ local function new_cluster(nodes, program, flags, has_certificate)
     { ["public/small.js"] = line:rep(1000), ["public/large.js"] = line:rep(94000) }
   )
 
-  if has_certificate then
-    local certificate, key = systems.certificate(c.folder)
-    table.insert(c.flags, "--tls-cert=" .. certificate)
-    table.insert(c.flags, "--tls-key=" .. key)
-    c.http = get_with_curl
-  end
   for _, node in pairs(c.nodes) do
     node.public_port = cluster.free_port(c.claims)
   end

@@ -89,7 +89,7 @@ local function warm(c)
 end
 
 -- `setup` has scale, flags, with_postgres, round_seconds, and row(title, value, unit), which
--- reports a figure. Returns the rounds of this program and of Postgres, each with the FIGURES.
+-- reports a figure.
 return function(setup)
   row, round_seconds = setup.row, setup.round_seconds
   local group <close>, scale = kit.group(), setup.scale
@@ -122,5 +122,4 @@ return function(setup)
     end
     pgbench.verify(c, scale, count)
   end
-  return { moonclave = results[group[1].name], postgres = results.Postgres }
 end

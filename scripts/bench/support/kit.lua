@@ -92,13 +92,14 @@ function M.isolate()
 end
 
 -- Runs the chosen sections, each { name, body }, then `report`, and exits. A failed section does
--- not end the others.
+-- not end the others. A section with the field `optional` runs only if --only names it.
 function M.main(sections, report)
-  local names, bodies = {}, {}
+  local names, bodies, usual = {}, {}, {}
   for i, section in ipairs(sections) do
     names[i], bodies[section[1]] = section[1], section[2]
+    if not section.optional then table.insert(usual, section[1]) end
   end
-  local chosen = options.only == "" and names or M.split(options.only)
+  local chosen = options.only == "" and usual or M.split(options.only)
   for _, name in ipairs(chosen) do
     if not bodies[name] then
       reject("there is no section %s: choose from %s", name, table.concat(names, ", "))

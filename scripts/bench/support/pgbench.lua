@@ -241,7 +241,7 @@ function M.postgres(scale, options)
       )
     )
     if tls then
-      systems.certificate(data)
+      c.certificate = systems.certificate(data)
       shell.must("cd %s && chown --reference=. server.*", shell.quote(data))
     end
     c:start "n1"

@@ -1,6 +1,7 @@
 -- The systems that are measured: Moonclave, etcd, Redis and Tarantool. Each is a cluster of
 -- spec/support/cluster.lua, not yet started, with these additions:
 --   protocol, token          for moonclave.load, as is unverified_tls
+--   certificate              the file that clients trust, if the system has one
 --   requests(key, value)     a put and a get, as bytes
 --   greeting                 the first bytes of a connection
 --   success                  a pattern that occurs once in each successful response
@@ -35,7 +36,16 @@ local function rpc(method, arguments)
   return "\x94\0\xce\0\0\0\0" .. channel.pack(method) .. channel.pack { arguments }
 end
 
--- options: nodes, flags, secret, app (default: examples/kv), program (default: this build).
+-- Replaces cluster:http for the GET requests with which a cluster with a certificate is observed.
+local function get_with_curl(c, name, _, path)
+  local url = ("https://127.0.0.1:%d%s"):format(c.nodes[name].http_port, path)
+  local header = "authorization: " .. c.headers.authorization
+  local code, body = cluster.execute("curl", { "-fsk", "--noproxy", "*", "-H", header, url })
+  return code == 0 and { status = 200, body = body } or nil
+end
+
+-- options: nodes, flags, secret, https (needs secret), app (default: examples/kv), program
+-- (default: this build).
 function M.moonclave(options)
   local c = cluster.new {
     nodes = options.nodes,
@@ -53,6 +63,12 @@ function M.moonclave(options)
     table.insert(c.flags, "--secret-file=" .. path)
     c.token = assert(secret.token(path, "admin", "bench", os.time() + 86400))
     c.headers = { authorization = "Bearer " .. c.token }
+  end
+  if options.https then
+    local certificate, key = M.certificate(c.folder)
+    table.insert(c.flags, "--tls-cert=" .. certificate)
+    table.insert(c.flags, "--tls-key=" .. key)
+    c.certificate, c.http = certificate, get_with_curl
   end
   c.write, c.success = { "PUT", "/kv/a", "1" }, "\x94\1\0\xc0"
   function c.requests(key, value)
@@ -145,7 +161,7 @@ function M.etcd(options)
   local c, members, tls_flags = cluster.new { nodes = options.nodes }, {}, {}
   if options.tls then
     local certificate, key = M.certificate(c.folder)
-    c.unverified_tls = true
+    c.certificate, c.unverified_tls = certificate, true
     tls_flags = { "--cert-file=" .. certificate, "--key-file=" .. key, "--peer-auto-tls" }
   end
   for i, name in ipairs(c.names) do
@@ -225,7 +241,8 @@ function M.redis(options)
   local c, tls = cluster.new { nodes = options.replica and 2 or 1 }, ""
   if options.tls then
     local certificate, key = M.certificate(c.folder)
-    c.unverified_tls, tls = true, REDIS_TLS:format(certificate, key, certificate)
+    c.certificate, c.unverified_tls = certificate, true
+    tls = REDIS_TLS:format(certificate, key, certificate)
   end
   function c.options.wrap(_, name)
     local node = c.nodes[name]

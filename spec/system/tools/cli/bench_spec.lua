@@ -4,6 +4,7 @@ local cluster = require "support.cluster"
 local expect = require "support.expect"
 local kit = require "scripts.bench.support.kit"
 local pgbench = require "scripts.bench.support.pgbench"
+local program = require "scripts.bench.support.program"
 local shell = require "support.shell"
 local systems = require "scripts.bench.support.systems"
 
@@ -137,14 +138,46 @@ describe("the benchmarks #deep", function()
         assert.matches("\n| Redis, equal script +| yes | %d", text)
         assert.matches("\n| all at once +| Moonclave | %d", text)
         assert.matches("\n| together, from one client | Moonclave | %d", text)
-        assert.matches("\n| Writes of 256 bytes per second +| [%d,.]+ +| Redis %d", text)
-        assert.matches("\n| Import of 100 rows[^|]*| [%d.]+ s ", text)
-        assert.matches("\n| Memory of the leader[^|]*| [%d.]+ MiB +| Redis [%d.]+: %d", text)
+        assert.matches("\n| Import of 100 rows[^|]*| %*%*[%d.]+ s%*%* ", text)
+        assert.matches("\n| Redis +| [%d.]+ +| [%d.]+ +|\n", text)
+        assert.not_matches("per second", text:match "The summary.*")
         assert.equal(7, select(2, text:gsub("\n| Moonclave ", "")), text)
         assert.equal("", shell.output("ls " .. shell.quote(folder)))
       end)
     end
   )
+
+  it("measure a program that uses the shipped client, and give the README's rows", function()
+    cluster.in_folder(function(folder)
+      local flags = "--only=calls,tls,follower,large --without=release,redis,etcd,postgres"
+      local text = expect.exit(0, run("peers", folder, flags))
+      assert.equal(18, select(2, text:gsub("| 1 +| [%d,.]+; [%d,.]+ +|\n", "")), text)
+      assert.equal(6, select(2, text:gsub("per second[^|]*in flight +| %*%*%d", "")), text)
+      assert.equal("", shell.output("ls " .. shell.quote(folder)))
+    end)
+  end)
+
+  for problem, fault in pairs {
+    ["the sum of the balances is wrong"] = "cents[3] = cents[3] + 1",
+    ["a transfer was lost or repeated"] = "cents[3], cents[4] = cents[3] + 1, cents[4] - 1",
+    ["too_little"] = "error { code = 'too_little' }",
+  } do
+    cluster.it("fail with the message: " .. problem, function()
+      local group <close> = kit.group()
+      local c = program.system(group, { system = "moonclave", nodes = 1 }, function(c)
+        local text = shell.read(c.app):gsub("  return left\n", fault .. "\n%0")
+        c.app = c.folder .. "/faulty.lua"
+        shell.write(c.app, text)
+        c:start()
+      end)
+      local caller = program.new(group, c, { accounts = 4 })
+      local _, err = pcall(function()
+        caller:order("run", { operation = "transfer", callers = 1, count = 1 })
+        caller:order "verify"
+      end)
+      assert.matches(problem, err)
+    end)
+  end
 
   it("compare work on whole tables, and notice an import that loses a line", function()
     cluster.in_folder(function(folder)
@@ -240,12 +273,12 @@ describe("the benchmarks #deep", function()
     assert.same({ 3, 0.5, 10 }, { kit.median(ours, "n", theirs) })
   end)
 
-  for name, program in pairs {
+  for name, server in pairs {
     etcd = "etcd",
     redis = "redis-server",
     tarantool = systems.TARANTOOL[2],
   } do
-    local test = shell.has(program) and cluster.it or pending
+    local test = shell.has(server) and cluster.it or pending
     test("count a get from " .. name .. " only if the key was written", function()
       local c <close> = systems[name] { tls = true }
       local work = { clients = 3, keys = 50, size = 256, gets = true, seconds = 0.05 }
