@@ -36,7 +36,7 @@ export interface Options {
   /**
    * Sends all requests, for example through a proxy, and each address then counts as one node. It must obey `signal`,
    * and must not retry, or an applied command could be reported as "unavailable". By default Node.js uses node:http,
-   * and others the global fetch.
+   * and others the global fetch. With this option, each call is a request of its own, and each command has a key.
    */
   fetch?: (url: string, options: RequestInit) => Promise<Response>;
 }
@@ -144,9 +144,12 @@ export interface Worker {
  * Arguments and results are JSON. An integer that a Number cannot hold is a BigInt. A Uint8Array, Buffer, DataView
  * or ArrayBuffer is sent as a string of its bytes, and a string that is not UTF-8 is received as `{ $bytes: BASE64 }`.
  * Only such an object from a result is sent back as bytes. Any other object arrives as it is.
+ *
+ * In Node.js, commands and queries that begin in the same iteration of the event loop share requests, unless the token
+ * is a user's. Each keeps its own result, time limit and signal, and none waits for another.
  */
 export interface Client {
-  /** Applies a command once, also through retries and failovers. Without a key, a random one is used. */
+  /** Applies a command once, also through retries and failovers. Without a key, the client makes its own. */
   command<Result = any>(name: string, args?: unknown, options?: CallOptions & { key?: string }): Promise<Result>;
   /** Runs a query. Its result includes every command that has returned before. */
   query<Result = any>(name: string, args?: unknown,
