@@ -28,6 +28,16 @@ const verbs = {
       }));
     }
   },
+  async series() {
+    const failure = ({ code, key, outcomeUnknown }) => ({ code, key, outcome_unknown: outcomeUnknown });
+    const call = ([kind, name, args, more]) => client[kind](name, args, { ...options, ...more }).catch(failure);
+    for (const { calls, times = 1, rounds = 1, gate } of args) {
+      if (gate) await gateOpens();
+      const outcomes = [], list = Array(times).fill(calls).flat();
+      for (let i = 0; i < rounds; i++) outcomes.push(...await Promise.all(list.map(call)));
+      say("outcomes", outcomes);
+    }
+  },
   return: async () => say("result", await client.query(name, await client.query(name, args))),
   async values() {
     for (const source of args) {

@@ -207,7 +207,8 @@ describe("with this release", () => {
   test("the calls move on together from a node that is down or has no leader", async t => {
     const [down, leaderless, good] = await all(3, () => startProxy(t));
     const { add } = await start(t, { addresses: [down.address, leaderless.address, good.address] });
-    const refuse = ({ lines }) => ({ status: 200, body: lines.map((_, i) => `[${i},503,{"code":"not_leader"}]\n`).join("") });
+    const refusal = (_, position) => `[${position},503,{"code":"not_leader"}]\n`;
+    const refuse = ({ lines }) => ({ status: 200, body: lines.map(refusal).join("") });
     down.faults = times(100, () => () => false);
     leaderless.faults = times(100, () => request => request.lines ? refuse(request) : error(503, "not_leader"));
     assert.deepEqual(sorted(await all(100, () => add())), from(1, 100));
@@ -266,7 +267,8 @@ describe("with this release", () => {
   });
 
   test("results that the program has received use no memory in the cluster", async t => {
-    const { add } = await startInSession(t), [keys, bytes] = [await metric("idempotency_keys"), await metric("session_bytes")];
+    const { add } = await startInSession(t);
+    const [keys, bytes] = [await metric("idempotency_keys"), await metric("session_bytes")];
     for (let i = 0; i < 3; i++) await all(100, () => add({}, { echo: "x".repeat(500) }));
     for (let i = 0; i < 3; i++) await add();
     assert.equal(await metric("idempotency_keys"), keys);
