@@ -270,7 +270,7 @@ static int load_app(lua_State *L)
     fsm_assign_rules(L);
     fsm_mark_checks(L);
     fsm_check_parameters(L);
-    fsm_find_watches(fsm);
+    fsm_analyse_selects(fsm);
     fsm_note_places(L, assembly);
 
     lua_getfield(L, checked, "version");

@@ -23,6 +23,7 @@ fsm.sql = {
     mine = "SELECT n FROM notes WHERE owner = :user ORDER BY n -- not :this",
     page = "SELECT n FROM notes WHERE owner = :owner AND n > coalesce(:from, "
       .. "0) ORDER BY n LIMIT :limit",
+    event = "SELECT n FROM events WHERE n = :n",
     secret = "SELECT n FROM notes WHERE owner = 'root'",
     events = "SELECT count(*) AS count FROM EVENTS",
     joined = "SELECT count(*) AS count FROM events JOIN Notes USING (n)",
@@ -46,6 +47,7 @@ fsm.declare = {
     },
   },
   feed = { arguments = { index = "integer", number = "integer" } },
+  event = { arguments = { n = "integer" } },
   mine = { access = "user" },
   secret = { access = "admin" },
 }

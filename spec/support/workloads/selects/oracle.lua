@@ -51,4 +51,20 @@ function M.from_json(body, is_ordered)
   return answer_of(rows, is_ordered)
 end
 
+-- Does the same for a declared query, whose rows are maps of these columns, without their NULLs.
+function M.from_maps(body, columns)
+  local function as_list(map)
+    local values = {}
+    for i, column in ipairs(columns) do
+      values[i] = "null"
+      map = map:gsub('"' .. column.name .. '":([^,}]+)', function(value)
+        values[i] = value
+        return ""
+      end)
+    end
+    return "[" .. table.concat(values, ",") .. map:gsub("[{,}]", "") .. "]"
+  end
+  return M.from_json('"rows":' .. body:gsub("%b{}", as_list) .. "}")
+end
+
 return M

@@ -101,7 +101,8 @@ function M.literal(value)
 end
 
 -- Returns the source of an app that has these tables. Its command `fill` writes their rows.
-function M.app(tables)
+-- `queries` is further Lua, or nil.
+function M.app(tables, queries)
   local lines, puts = { 'local fsm = require "moonclave.fsm" { version = 1 }' }, {}
   for _, one in ipairs(tables) do
     local columns = {}
@@ -125,6 +126,7 @@ function M.app(tables)
       )
     end
   end
+  table.insert(lines, queries)
   return ("%s\nfunction fsm.commands.fill(_, _, ctx)\n%s\nend\nreturn fsm"):format(
     table.concat(lines, "\n"),
     table.concat(puts, "\n")

@@ -603,6 +603,31 @@ describe("an ad hoc SQL statement", function()
 end)
 
 describe("a node whose SQL database file is deleted", function()
+  local function assert_event_by_key()
+    local n = tonumber(emit { count = 1 })
+    assert.equal(('[{"n":%d}]'):format(n), get("event?timeout=30&n=" .. n).body)
+    assert.equal('[{"n":1}]', get("event?timeout=30&n=1").body)
+    assert.equal("[]", get("event?timeout=30&n=" .. n + 1).body)
+  end
+
+  cluster.it("gives no wrong answer to a SELECT by key", function()
+    assert_event_by_key()
+    assert.is_true(json.decode(c:status(follower)).counters.selects_by_key > 0)
+    assert(os.remove(c.nodes[follower].data .. "/tables.db"))
+    assert_event_by_key()
+    must(
+      follower,
+      "POST",
+      "/v1/sql?timeout=30",
+      encode { sql = "SELECT 1 FROM events LIMIT 1" }
+    )
+    assert_event_by_key()
+    cluster.eventually("it has a copy", function()
+      assert_event_by_key()
+      return sql("SELECT 1", nil, "?consistency=stale").status == 200
+    end)
+  end)
+
   cluster.it(
     "notices at the next SELECT, and gives no wrong answer while it fetches a copy",
     function()

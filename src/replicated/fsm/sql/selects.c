@@ -1,7 +1,8 @@
 /*
- * The queries of fsm.sql. The host runs their SELECTs (node/host/requests/selects.c). The machine
- * only knows them by name, checks their declared arguments as for any query, and keeps their
- * statistics. The check of a SELECT runs as the Lua query of that name.
+ * The queries of fsm.sql. The host runs their SELECTs (node/host/requests/selects.c), except those
+ * that key_selects.c answers. The machine knows them by name, checks their declared arguments as
+ * for any query, and keeps their statistics. The check of a SELECT runs as the Lua query of that
+ * name.
  */
 #include "replicated/fsm/sql/sql.h"
 
@@ -128,19 +129,30 @@ void fsm_check_parameters(lua_State *L)
     if (error.code != ERROR_OK) luaL_error(L, "%s", error.text);
 }
 
-void fsm_find_watches(struct fsm *fsm)
+/* Keeps the result of a Lua function for fsm_sql in `found`, and returns a reader of its pairs. A
+ * failure must not reject the app, so it leaves no pairs. */
+static struct mp_reader analyse(const struct fsm *fsm, const char *file, const char *function,
+                                struct buffer *found)
+{
+    buffer_append_slice(found, fsm_sql(fsm));
+    if (!fsm_convert(fsm, file, function, found, &(struct slice){0})) buffer_clear(found);
+    struct mp_reader reader = mp_reader_of(buffer_slice(found));
+    (void)mp_read_map(&reader, &(uint32_t){0});
+    return reader;
+}
+
+void fsm_analyse_selects(struct fsm *fsm)
 {
     struct fsm_app *app = fsm->app;
-    struct slice name, watch, why;
+    struct slice name, value;
     if (fsm_sql(fsm).size == 0) return;
-    buffer_append_slice(&app->watches, fsm_sql(fsm));
-    /* A failure must not reject the app. Its SELECTs then depend on all rows. */
-    if (!fsm_convert(fsm, "moonclave/node/dependencies.lua", "find", &app->watches, &why))
-        buffer_clear(&app->watches);
-    struct mp_reader reader = mp_reader_of(buffer_slice(&app->watches));
-    (void)mp_read_map(&reader, &(uint32_t){0});
-    while (mp_read_string(&reader, &name) && mp_skip(&reader, &watch))
-        fsm_find(&app->queries, name)->watch = watch;
+    struct mp_reader reader =
+        analyse(fsm, "moonclave/node/dependencies.lua", "find", &app->watches);
+    while (mp_read_string(&reader, &name) && mp_skip(&reader, &value))
+        fsm_find(&app->queries, name)->watch = value;
+    reader = analyse(fsm, "moonclave/node/key_selects.lua", NULL, &app->plans);
+    while (mp_read_string(&reader, &name) && mp_skip(&reader, &value))
+        fsm_find(&app->queries, name)->plan = value;
 }
 
 static bool find_select(void *context, struct slice body, struct select_query *select)
@@ -179,7 +191,8 @@ static bool shape_select(void *context, struct slice name, struct slice rows, si
                          struct select_outcome *shaped)
 {
     const struct fsm *fsm = context;
-    const struct fsm_function *query = fsm_find(&fsm->app->queries, name);
+    struct fsm_function *query = fsm_find(&fsm->app->queries, name);
+    if (query) query->has_succeeded = true;
     if (!query || !query->result) return false;
     struct type_shaping shaping = {
         .out = &shaped->body, .bytes_max = bytes_max, .is_from_sql = true};
@@ -247,5 +260,6 @@ void fsm_machine_selects(struct machine *machine)
     machine->find_select = find_select;
     machine->count_select = count_select;
     machine->shape_select = shape_select;
+    machine->select_by_key = fsm_select_by_key;
     machine->is_locked_out = is_locked_out;
 }

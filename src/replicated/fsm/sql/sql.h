@@ -67,12 +67,17 @@ extern const luaL_Reg fills_listing_functions[], fills_changing_functions[];
 void fsm_strip_checks(lua_State *L);
 /* Raises if a SELECT's parameters do not fit the declared arguments. */
 void fsm_check_parameters(lua_State *L);
-/* Infers select_query.watch for each SELECT. It costs no steps. */
-void fsm_find_watches(struct fsm *fsm);
+/* Infers select_query.watch for each SELECT, and the plans of SELECTs by key. It costs no steps. */
+void fsm_analyse_selects(struct fsm *fsm);
 /* Adds a function for each query of fsm_sql to the table `queries`: its check, if it has one. */
 void fsm_add_selects(lua_State *L, int module, int queries);
 /* Sets is_check in fsm->app->queries, and copies the statements of the SELECTs. Raises if a SELECT
  * with a check has no declared arguments. */
 void fsm_mark_checks(lua_State *L);
+
+/* ---- key_selects.c ---- */
+/* machine.select_by_key */
+bool fsm_select_by_key(void *context, const struct select_query *query, struct slice select,
+                       struct select_outcome *outcome);
 
 #endif

@@ -207,6 +207,15 @@ static bool checked_is_locked_out(void *context, const struct select_query *sele
     return machine->inner.is_locked_out(machine->inner.context, select);
 }
 
+static bool checked_select_by_key(void *context, const struct select_query *query,
+                                  struct slice select, struct select_outcome *outcome)
+{
+    const struct sim_machine *machine = context;
+    if (!machine->inner.select_by_key(machine->inner.context, query, select, outcome)) return false;
+    selects_answered(machine->node, query->tag, select, outcome);
+    return true;
+}
+
 /* The checks compare the reply to a call in an envelope with its entry, so it must have one. */
 static bool checked_rejects(void *context, struct slice body, struct buffer *reply)
 {
@@ -363,6 +372,7 @@ const struct machine machine_checker = {
     .find_select = checked_find_select,
     .shape_select = checked_shape_select,
     .is_locked_out = checked_is_locked_out,
+    .select_by_key = checked_select_by_key,
     .pending = checked_pending,
     .build = checked_build,
     .next_unproven = checked_next_unproven,

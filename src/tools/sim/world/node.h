@@ -129,6 +129,9 @@ void sim_policy_note(void *context, uint64_t request_id, struct slice view); /* 
 
 void selects_note(void *context, const struct host_select *select); /* host_ports.select */
 void selects_note_cancel(void *context, uint64_t token);            /* host_ports.cancel_select */
+/* Tells the checks the outcome of a SELECT, whose map (replicated/rows/select.h) is `select`. */
+void selects_answered(struct sim_node *node, uint64_t tag, struct slice select,
+                      const struct select_outcome *outcome);
 
 /* ---- network.c ---- */
 

@@ -10,19 +10,18 @@
 #include "tools/sim/disk/vfs_lossy.h"
 
 /* A client gets only the declared part of the rows. */
-static uint64_t hash_for_client(const struct sim_node *node, const struct host_select *select,
-                                const struct select_outcome *outcome)
+void selects_answered(struct sim_node *node, uint64_t tag, struct slice select,
+                      const struct select_outcome *outcome)
 {
     const struct machine *machine = &node->machine.inner;
     struct select_outcome shaped = {0};
     struct slice name;
-    if (outcome->code == ERROR_OK && mp_get_string(select->bytes, "name", &name) &&
+    if (outcome->code == ERROR_OK && mp_get_string(select, "name", &name) &&
         machine->shape_select(machine->context, name, buffer_slice(&outcome->body),
-                              select->bytes_max, &shaped))
+                              host_settings(node->host)->value_bytes_max, &shaped))
         outcome = &shaped;
-    const uint64_t hash = machine_reply_hash(outcome->code, buffer_slice(&outcome->body));
+    clients_selected(node, tag, machine_reply_hash(outcome->code, buffer_slice(&outcome->body)));
     buffer_deinit(&shaped.body);
-    return hash;
 }
 
 void selects_note(void *context, const struct host_select *select)
@@ -40,7 +39,7 @@ void selects_note(void *context, const struct host_select *select)
 
     TRACE(sim, node, "runs a SELECT at index %llu: %s", (unsigned long long)tables->index,
           error_name(outcome.code));
-    clients_selected(node, select->tag, hash_for_client(node, select, &outcome));
+    selects_answered(node, select->tag, select->bytes, &outcome);
 
     outcome.took_us = 1 + world_draw(sim, STREAM_SELECTS, sim->plan.write_max_us + 1);
     struct blob *report = blob_new_empty(sizeof outcome + outcome.body.size);

@@ -1,0 +1,118 @@
+-- Makes random declared SELECTs on the tables of tables.lua, and calls of them. Most name one row
+-- by its key, which a node answers without SQLite. The others come close to that form, or have a
+-- value that SQLite converts.
+local data = require "support.workloads.selects.tables"
+
+local M = {}
+
+local CALLS = 10 -- of each query
+local NEAR_MISSES =
+  { " OR 1 = 1", " + 1", " COLLATE ignore_case", " AND 0", " LIMIT 1 OFFSET 1" }
+local SAME_ENDS = { "", "", " LIMIT 1", " /* OR 1 */" }
+
+local function chance(percent) return math.random(100) <= percent end
+local function pick(list) return list[math.random(#list)] end
+
+local function spell(name) return pick({ "%s", "%s", '"%s"', "[%s]" }):format(name) end
+
+local function columns_of(source)
+  if chance(30) then return "*", source.columns end
+  local names, columns = {}, {}
+  for _, column in ipairs(source.columns) do
+    if chance(50) or column == source.columns[#source.columns] and not columns[1] then
+      local at = math.random(#columns + 1)
+      table.insert(columns, at, column)
+      table.insert(names, at, spell(chance(20) and column.name:upper() or column.name))
+    end
+  end
+  return table.concat(names, ", "), columns
+end
+
+-- Returns a list of { position, parameter, type }, in random order, and whether it has the key.
+local function conditions_of(source)
+  local conditions, has_user, has_key = {}, false, true
+  for position, column in ipairs(source.columns) do
+    local is_in_key = source.options:match("key = (%b{})"):find(column.name)
+    if chance(is_in_key and 5 or 90) then
+      has_key = has_key and not is_in_key
+    else
+      local type = chance(10) and pick { "integer", "number", "string" } or column.type
+      local is_user = not has_user and type == "string" and chance(50)
+      has_user = has_user or is_user
+      table.insert(conditions, math.random(#conditions + 1), {
+        position = position,
+        parameter = is_user and "user" or "p" .. position,
+        type = type,
+      })
+    end
+  end
+  return conditions, has_key
+end
+
+-- Returns a value of the condition's type, which is usually the one that the row has.
+local function value_for(condition, source, row)
+  local value = row[condition.position]
+  if chance(10) then
+    value = (source.rows[math.random(source.count + 1)] or {})[condition.position]
+  end
+  if value == nil or condition.type == "boolean" then return value end
+  if condition.type == "string" then return tostring(value) end
+  local number = tonumber(value) or 7
+  return condition.type == "integer" and math.floor(number) or number + 0.0
+end
+
+local function add_query(tables, name, queries, calls)
+  local source = pick(tables)
+  local list, columns = columns_of(source)
+  local conditions, is_one_row = conditions_of(source)
+  local parts, types = {}, {}
+  for i, condition in ipairs(conditions) do
+    local column = spell(source.columns[condition.position].name)
+    local operator = chance(95) and pick { " = ", "=", " == " } or pick { " >= ", " <> " }
+    is_one_row = is_one_row and not operator:find ">"
+    parts[i] = column .. operator .. ":" .. condition.parameter
+    if condition.parameter ~= "user" then
+      table.insert(types, ("%s = '%s?'"):format(condition.parameter, condition.type))
+    end
+  end
+  local where = parts[1] and table.concat(parts, pick { " AND ", "\nand " }) or "1"
+  local ending = pick(chance(15) and NEAR_MISSES or SAME_ENDS)
+  if ending:find "LIMIT" and not is_one_row then ending = "" end -- It could keep any row.
+  local sql = ("SELECT %s FROM %s WHERE %s%s"):format(list, spell(source.name), where, ending)
+  local declare =
+    "fsm.sql.queries.%s = %q fsm.declare.%s = { access = 'user', arguments = { %s } }"
+  table.insert(queries, declare:format(name, sql, name, table.concat(types, ", ")))
+
+  for _ = 1, CALLS do
+    local row, values = source.rows[math.random(source.count + 1)] or { "cy", 1, 1 }, {}
+    for _, condition in ipairs(conditions) do
+      values[condition.parameter] = value_for(condition, source, row)
+    end
+    local plain = sql:gsub(
+      ":(%w+)",
+      function(parameter) return data.literal(values[parameter]) end
+    )
+    local user = values.user
+    values.user = nil
+    table.insert(calls, {
+      sql = plain,
+      plain = plain,
+      query = name,
+      arguments = values,
+      user = user,
+      columns = columns,
+    })
+  end
+end
+
+-- Returns the Lua that declares the queries, and about `count` calls. Each call is a statement for
+-- the oracle, with the further fields { query, arguments, user, columns }.
+function M.generate(tables, count)
+  local queries, calls = {}, {}
+  for i = 1, count // CALLS do
+    add_query(tables, "q" .. i, queries, calls)
+  end
+  return table.concat(queries, "\n"), calls
+end
+
+return M
