@@ -191,6 +191,13 @@ INLINE_CALLS static size_t size_of_value(const uint8_t *at, size_t available, si
 {
     size_t left = available;
     for (uint64_t pending = 1; pending > 0; pending--) {
+        struct mp_reader rest = {at, at + left};
+        if (mp_try_string(&rest, &(struct slice){0}) || mp_try_integer(&rest, &(int64_t){0})) {
+            left -= (size_t)(rest.at - at);
+            at = rest.at;
+            continue;
+        }
+
         struct head head = {0};
         if (head_at(at, left, &head) != HEAD_WHOLE || head.string_size > left - head.size) return 0;
         if ((head.item.type == MP_ARRAY || head.item.type == MP_MAP) && containers-- == 0) return 0;
