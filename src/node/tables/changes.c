@@ -227,7 +227,7 @@ int sql_change(struct sql_connection *writer, struct slice changes, size_t *done
 {
     int result = SQLITE_OK;
     struct sql_deferred deferred = {0};
-    const bool sorts = writer->sorts_rows && rows_max == INT64_MAX;
+    const bool sorts = rows_max == INT64_MAX;
     for (int64_t left = rows_max; result == SQLITE_OK && *done < changes.size && left > 0;) {
         struct mp_reader reader = mp_reader_of(slice_from(changes, *done));
         struct row_change change;

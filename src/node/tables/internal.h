@@ -34,7 +34,6 @@ struct sql_connection {
     size_t prepared_count, prepared_capacity;
     sqlite3_stmt *position; /* for lookups; null: not prepared */
     size_t piece_bytes;     /* for a writer: the average size of a piece of a read record */
-    bool sorts_rows;        /* for a writer: sql_change writes rows in key order (order.h) */
 };
 
 /* ---- execute.c ---- */

@@ -1,5 +1,5 @@
--- After a write that has rewritten many pages, the writer of the SQL tables sorts the rows of the
--- next batch by their keys. No SELECT may be able to tell.
+-- The writer of the SQL tables sorts the rows of each batch by their keys. No SELECT may be able to
+-- tell.
 local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
 local sql_file = require "native.sql_file"
@@ -16,22 +16,12 @@ local function schema(indexes)
   return channel.pack {
     SCHEMA,
     {
-      ballast = table_of("integer", {}),
       numbered = table_of("integer", { indexes = indexes }),
       named = table_of("string", { indexes = { { "_index", "_number" } }, keep_ms = 1000 }),
       large = table_of("string", { large_rows = true }),
       searched = table_of("string", { search = { "text" } }),
     },
   }
-end
-
--- Returns changes that write `count` pages of the table `ballast`.
-local function ballast(count, letter)
-  local changes = {}
-  for id = 1, count do
-    changes[id] = channel.pack { PUT, "ballast", 1, id, id, letter:rep(3000) }
-  end
-  return table.concat(changes)
 end
 
 local function random_changes(seed)
@@ -59,7 +49,7 @@ local function random_changes(seed)
     end
     changes[index] = index == 750 and schema { { "text" } } or change
   end
-  return table.concat(changes)
+  return changes
 end
 
 describe("the writer of the SQL tables", function()
@@ -71,18 +61,16 @@ describe("the writer of the SQL tables", function()
     end
   end)
 
-  -- Fills a new file, rewrites so many of its pages, and makes the changes. Returns its folder.
-  local function write_after(rewritten, changes)
+  -- Writes each of the batches to a new file. Returns its folder.
+  local function write(batches)
     local folder = cluster.folder()
     folders[#folders + 1] = folder
     local writer <close> = sql_file.new(folder)
     assert(writer:run "open")
-    assert(writer:run("write", { index = 1, bytes = schema() .. ballast(300, "a") }))
-    if rewritten > 0 then
-      assert(writer:run("write", { index = 2, bytes = ballast(rewritten, "b") }))
-      assert(writer:run("write", { index = 2, bytes = "" })) -- as for the statistics
+    assert(writer:run("write", { index = 1, bytes = schema() }))
+    for i, bytes in ipairs(batches) do
+      assert(writer:run("write", { index = 1 + i, bytes = bytes }))
     end
-    assert(writer:run("write", { index = 3, bytes = changes }))
     return folder
   end
 
@@ -93,24 +81,20 @@ describe("the writer of the SQL tables", function()
     return channel.unpack((assert(reply, code and code .. details)))[1]
   end
 
-  it("sorts rows only after a write that has rewritten many pages", function()
+  it("writes the rows of a batch in the order of their keys", function()
     local changes = {}
     for i = 1, 1008 do
       changes[i] = channel.pack { PUT, "numbered", 1, i, i * 389 % 1009, ("x"):rep(390) }
     end
     -- SQLite leaves pages full only if rows arrive in ascending order.
-    local function size_after(rewritten)
-      return #cluster.read_file(write_after(rewritten, table.concat(changes)) .. "/tables.db")
-    end
-    local unsorted = size_after(0)
-    assert.equal(unsorted, size_after(100))
-    assert.is_true(size_after(300) < unsorted)
+    local function size_after(batches) return #cluster.read_file(write(batches) .. "/tables.db") end
+    assert.is_true(size_after { table.concat(changes) } < size_after(changes))
   end)
 
   for seed = 1, 2 do
     it("gives sorted rows the same results, with the seed " .. seed, function()
       local changes = random_changes(seed)
-      local unsorted, sorted = write_after(0, changes), write_after(300, changes)
+      local unsorted, sorted = write(changes), write { table.concat(changes) }
       for _, sql in ipairs {
         "SELECT * FROM numbered",
         "SELECT id FROM numbered ORDER BY text",

@@ -51,9 +51,12 @@ int sql_put_deferred(struct sql_connection *writer, struct sql_deferred *deferre
     const size_t count = deferred->rows.size / sizeof *rows;
     if (count == 0) return SQLITE_OK;
 
-    for (size_t i = 0, at = 0; i < count; at += rows[i++].key.size)
+    bool is_sorted = true;
+    for (size_t i = 0, at = 0; i < count; at += rows[i++].key.size) {
         rows[i].key.data = deferred->keys.data + at;
-    qsort(rows, count, sizeof *rows, compare_rows);
+        is_sorted = is_sorted && (i == 0 || compare_rows(&rows[i - 1], &rows[i]) < 0);
+    }
+    if (!is_sorted) qsort(rows, count, sizeof *rows, compare_rows);
 
     int result = SQLITE_OK;
     for (size_t i = 0; i < count && result == SQLITE_OK; i++) {

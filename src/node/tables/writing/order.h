@@ -1,6 +1,7 @@
 /*
  * Writes rows in the order of their keys. Each page of a table is then read and changed once, even
- * if a batch changes more pages than SQLite's cache holds.
+ * if a batch changes more pages than SQLite's cache holds. A row that a batch puts many times is
+ * written once.
  *
  * Puts of different keys give the same rows in any order: each row carries its own `_index` and
  * `_number`, and SQLite enforces no unique index or reference. Deletes, expiry and a new schema do

@@ -257,9 +257,6 @@ enum error_code sql_write_own(struct tables_writer *tables, const struct sql_job
                          tables->names[SQL_OWN]);
     if (job->size > 0 && read_queue(tables, job, report) != ERROR_OK) return report->error.code;
 
-    /* Rows in ascending order would gain nothing from sorting. A simulated file is too small for
-     * scattered writes, so its rows are always sorted. */
-    writer->sorts_rows = tables->was_scattered || tables->options.vfs != NULL;
     struct buffer slots = {0};
     int result =
         commit(tables, job, job->size > 0 ? buffer_slice(&report->bytes) : job->bytes, &slots);
