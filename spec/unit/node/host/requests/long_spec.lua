@@ -58,6 +58,28 @@ describe("a long command", function()
     assert.is_true(busy(w.n1))
   end)
 
+  it(
+    "with large arguments sends similar commands to the background, until one is short",
+    function()
+      local w <close> = world.lone()
+      local function starts_in_background(prefix, size)
+        w.n1:submit(prefix .. ("x"):rep(size))
+        w:settle()
+        return busy(w.n1)
+      end
+      assert.is_true(starts_in_background("long ", 20000))
+      w:advance(100)
+      finish(w, w.n1)
+      w:advance(100)
+      assert.is_false(starts_in_background("short ", 10000))
+      assert.is_true(starts_in_background("short ", 19000))
+      finish(w, w.n1)
+      w:advance(100)
+      assert.is_false(starts_in_background("short ", 19000))
+      assert.equal(4, #w.n1.machine.commands)
+    end
+  )
+
   it("is not counted as a crash if the node stops, and is applied after the restart", function()
     local w <close> = world.lone()
     w.n1:submit "long"
