@@ -209,6 +209,8 @@ end
 
 local function play(seed, folder, counts)
   math.randomseed(seed)
+  draw.set_steady(seed % 3 == 0)
+  local _ <close> = setmetatable({}, { __close = function() draw.set_steady(false) end })
   local function count(what) counts[what] = (counts[what] or 0) + 1 end
   local world =
     { model = new_model(count), count = count, app = draw_app(1000, {}), commands = 0 }
@@ -246,12 +248,12 @@ describe("random commands on SQL tables", function()
   it("give the results of a Lua model, in the same steps wherever the rows are", function()
     local folder, counts = shell.must("mktemp -d"):match "%S+", {}
     finally(function() shell.must("rm -r '%s'", folder) end)
-    depth.each_seed(depth(2, 2), function(seed)
+    depth.each_seed(depth(3, 3), function(seed)
       play(seed, folder, counts)
       shell.must("rm '%s'/*", folder)
     end)
     if depth.is_replay then return end
-    if counts.commands > 2 * COMMANDS then
+    if counts.commands > 3 * COMMANDS then
       print(
         (SITUATIONS:gsub("%S+", function(what) return ("%s=%s"):format(what, counts[what]) end))
       )
@@ -378,6 +380,183 @@ return fsm]]
       "local data = ('x'):rep(20000) for id = 1, 205 do add(sql, id, 0, id, data) end"
     local added = "indexes.by_place = { 'place', unique = true }"
     assert_few(200, count_lookups(fill, nil, added))
+  end)
+end)
+
+describe("the rows and keys that outlive a write to the file", function()
+  local SOURCE = [[
+local fsm = { commands = {} }
+fsm.sql = { tables = { t = { key = { "id" }, indexes = { by_n = { "n" } },
+  columns = { id = "integer", n = "integer" } } } }
+fsm.sql.tables.u = { key = { "id" }, columns = { id = "integer" } }
+function fsm.commands.run(_, code, ctx)
+  local sql = ctx.sql
+  local function n(id) return (sql.get("t", { id = id }) or {}).n end
+  local function put(id, value) sql.put("t", { id = id, n = value }) end
+  local function miss() for id = -30, -1 do n(id) end end
+  return assert(load("local sql, n, put, miss = ... " .. code))(sql, n, put, miss)
+end
+return fsm]]
+  local folder, machine, node, generation
+
+  -- Applies a command. Returns its result, and the number of its lookups. The file gets the earlier
+  -- entries just before the lookup with the number `write_at`.
+  local function apply(code, write_at)
+    local lookups, index = 0, node.applied + 1
+    machine:follow_file(node.applied, node.written, function()
+      lookups = lookups + 1
+      if lookups == write_at then node:write(node.applied) end
+      return node.file
+    end, generation)
+    local status, result = machine:apply({ index = index }, "run", code)
+    assert.equal("ok", status, result)
+    node.applied, node.batches[index] = index, machine:batch(index)
+    return result, lookups
+  end
+
+  local function written(code)
+    local result, lookups = apply(code)
+    node:write(node.applied)
+    return result, lookups
+  end
+
+  before_each(function()
+    folder, machine, generation = shell.folder(), fsm.new(), 0
+    assert.same(
+      { "ok" },
+      { machine:load(fsm.bundle { ["fsm.lua"] = SOURCE }, {}, { index = 1 }) }
+    )
+    node = new_node(folder.path, machine, {})
+    machine:set_run_limits(1 << 40)
+    written "for id = 1, 10 do put(id, id) end"
+  end)
+  after_each(function()
+    local _ <close>, _ = folder, node:__close()
+  end)
+
+  it("need no lookup, while they grow, shrink or have unwritten versions", function()
+    written "for id = 1, 10 do n(id) end"
+    for round, value in ipairs { 1 << 40, 7, 300, 1 << 20, 0 } do
+      written(("for id = 1, 10 do put(id, %d) end"):format(value))
+      apply "put(2, -1)"
+      apply "put(2, -2) put(3, n(3) + 1)"
+      if round % 2 == 0 then node:write(node.applied - 1) end
+      assert.same({ { value, -2, value + 1 }, 0 }, { written "return { n(1), n(2), n(3) }" })
+    end
+  end)
+
+  it("let ascending keys be inserted without lookups, but never twice", function()
+    local insert = "for id = %d, %d do sql.insert('t', { id = id, n = 0 }) end"
+    written(insert:format(11, 100))
+    for first = 101, 401, 100 do
+      assert.equal(0, select(2, written(insert:format(first, first + 99))))
+    end
+    assert.is_false((written "return (pcall(sql.insert, 't', { id = 500, n = 0 }))"))
+  end)
+
+  it("include a highest key that was written without any later read", function()
+    written "miss()"
+    written "for id = 11, 9000 do put(id, id) end"
+    assert.equal(9000, (written "return n(9000)"))
+  end)
+
+  it("include a highest key whose deletion was undone", function()
+    written [[moonclave._savepoint(function()
+      sql.delete("t", "all", { from = 5, to = math.huge }) miss() error "undone"
+    end, tostring)]]
+    assert.equal(10, (written "return n(10)"))
+  end)
+
+  it("do not stay in an index under their old values", function()
+    local FIRST = "return sql.range('t.by_n', 'all')().id"
+    assert.equal(1, (apply(FIRST)))
+    written "for _ = 1, 50 do n(1) end put(1, 99)"
+    assert.equal(2, (written(FIRST)))
+  end)
+
+  it(
+    "do not hide a row that is put among removed ones",
+    function()
+      written [[for id = 1, 5 do sql.delete("t", { id = id }) end
+      sql.range("u", "all")() sql.range("t", "all")()
+      for id = 100, 130 do n(id) end put(3, 3)
+      sql.delete("u", { id = 1 }) sql.range("u", "all")()
+      assert(sql.range("t", "all")().id == 3)]]
+    end
+  )
+
+  it("do not include the rows of a deleted range", function()
+    apply "n(1) sql.delete('t', 'all', { from = 1, to = 1 }) n(1)"
+    assert.is_nil((apply("n(2) return n(1)", 1)))
+  end)
+
+  it("include a row that is put again after its range was deleted", function()
+    apply "for _ = 1, 20 do put(1, n(1)) end"
+    apply("n(2) sql.delete('t', 'all', { from = 2, to = 2 }) n(2)", 1)
+    assert.equal(7, (apply "put(2, 7) return n(2)"))
+  end)
+
+  it("go back to the right version if a savepoint spans the write", function()
+    apply "put(1, n(1) + 1)"
+    local code = [[put(1, 6)
+      moonclave._savepoint(function() put(1, 7) n(2) error "undone" end, tostring)
+      return n(1)]]
+    assert.equal(6, (apply(code, 1)))
+  end)
+
+  it("let a scan that spans the write find each row", function()
+    apply "put(11, 11) n(11) n(11)"
+    local code =
+      "local last for row in sql.range('t', 'all') do last = row.id n(0) end return last"
+    assert.equal(11, (apply(code, 2)))
+  end)
+
+  it("do not change when an import finds that a row exists", function()
+    apply "n(1) n(1)"
+    local lines = pack { { table = "t", row = { id = 1, n = 99 }, absent = true } }
+    node:apply(function()
+      local entry = { index = node.applied + 1 }
+      assert.equal("ok", (machine:apply_bytes(entry, pack { ["$import"] = lines })))
+    end)
+    node:write(node.applied)
+    assert.equal(1, (written "return n(1)"))
+  end)
+
+  it("follow a deploy that adds a table and a column", function()
+    written "sql.put('u', { id = 50 }) miss()"
+    local source = SOURCE:gsub("return fsm$", "fsm.sql.tables.a = fsm.sql.tables.u %0")
+    source = source:gsub('n = "integer"', '%0, m = "integer?"')
+    written "for id = 51, 80 do sql.get('u', { id = id }) end put(60, 60)"
+    apply ""
+    node.pace = math.maxinteger -- The deploy stays unwritten.
+    node:apply(function()
+      local bundle = fsm.bundle { ["fsm.lua"] = source }
+      assert.equal("ok", (machine:upgrade(bundle, { index = node.applied + 1 })))
+    end)
+    for _ = 1, 2 do
+      assert.equal(60, (written "return n(60)"))
+    end
+  end)
+
+  it("are forgotten when the file is replaced", function()
+    written "n(1) miss()"
+    generation = 1
+    assert.equal(2, select(2, written "n(1) n(11)"))
+  end)
+
+  it("are forgotten in a purge, and again when its changes are written", function()
+    apply "n(1) miss() put(2, 0)"
+    machine:empty_caches()
+    assert.equal(2, select(2, written "n(1) n(11) put(1, 0) n(1) n(1)"))
+    assert.equal(1, select(2, written "n(1) put(2, 0)"))
+    assert.equal(0, select(2, written "n(1)"))
+  end)
+
+  it("are forgotten when they need too much memory", function()
+    local READ = "for id = 1, 45000 do n(id) end put(1, 0)"
+    written "for id = 1, 45000 do put(id, 0) end"
+    written(READ)
+    assert.equal(1, select(2, written "n(45000)"))
   end)
 end)
 

@@ -248,9 +248,9 @@ static void look_up(void *context, const struct row_lookup *lookup, struct looku
     lua_pop(L, 1);
 }
 
-/* machine:follow_file(applied, base, find_file). Each lookup calls find_file(is_in_background,
- * keys_only), which returns a writer of native.sql_file, or nil for a timeout. All machines share
- * the function that was given last. */
+/* machine:follow_file(applied, base, find_file, generation?). Each lookup calls
+ * find_file(is_in_background, keys_only), which returns a writer of native.sql_file, or nil for a
+ * timeout. All machines share the function that was given last. */
 static int machine_follow_file(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
@@ -258,10 +258,18 @@ static int machine_follow_file(lua_State *L)
                                     .context = L,
                                     .applied = (uint64_t)luaL_checkinteger(L, 2),
                                     .base = (uint64_t)luaL_checkinteger(L, 3),
-                                    .has_writer = true};
+                                    .has_writer = true,
+                                    .generation = (uint64_t)luaL_optinteger(L, 5, 0)};
     lua_settop(L, 4);
     lua_setfield(L, LUA_REGISTRYINDEX, FIND_FILE);
     self->machine.follow_rows(self->fsm, &file);
+    return 0;
+}
+
+static int machine_empty_caches(lua_State *L)
+{
+    struct machine_object *self = check_machine(L, 1);
+    self->machine.empty_caches(self->fsm);
     return 0;
 }
 
@@ -321,6 +329,7 @@ int luaopen_native_machine(lua_State *L)
         {"fail_allocation", machine_fail_allocation},
         {"set_run_limits", machine_set_run_limits},
         {"follow_file", machine_follow_file},
+        {"empty_caches", machine_empty_caches},
         {"batch", machine_batch},
         {"plant_old_garbage", machine_plant_old_garbage},
         {"heap", machine_heap},

@@ -46,7 +46,8 @@ struct row_source {
     /* The machine forgets the changes up to this index, so reads need a file that has reached it.
      */
     uint64_t base;
-    bool has_writer; /* The file gets the changes of earlier entries while a read waits. */
+    bool has_writer;     /* The file gets the changes of earlier entries while a read waits. */
+    uint64_t generation; /* changes when the file is replaced, whose rows may have been wrong */
 };
 
 #endif

@@ -17,6 +17,13 @@ struct row_gaps {
     struct buffer low, high, merged; /* These are temporary. */
 };
 
+/* What decides whether the map outlives a write (overlay/kept.c). */
+struct map_usage {
+    size_t slot_bytes;   /* the memory of the slots and their keys */
+    size_t loaded_count; /* of slots that have a row from the file */
+    size_t hits;         /* the reads since the last write that the map has answered alone */
+};
+
 struct overlay {
     struct row_source file;
     struct buffer changes; /* those after file.base, including those of the open transaction */
@@ -29,22 +36,31 @@ struct overlay {
     size_t first, mapped; /* the offsets of the first change that is unwritten, and not mapped */
     struct buffer entries, schemas;
     struct state_table *map;  /* from keys to slots; null: it must be built */
-    uint64_t generation;      /* counts how often it was built or rolled back */
+    uint64_t generation;      /* counts how often it was built, kept or rolled back */
     uint64_t tables, indexes; /* the sets that it covers (table_bit in map.c; sql_bit) */
     struct buffer slots, versions, deletions, expiries, emptied;
     struct buffer bytes; /* of the rows from the file, and of the bounds of deletions */
     size_t loaded_bytes;
+    struct map_usage usage;
+    struct buffer ceilings; /* by the position of their table (overlay/ceilings.c) */
+    size_t misses;          /* the reads of a key that have asked the file, and found no row */
+    uint64_t purged;        /* Nothing outlives a write while file.base is below this index. */
     struct row_gaps gaps;
     /* These are temporary. */
     struct buffer key, converted, low, high;
     struct buffer index_key, candidate, primary_low, primary_high, collected;
+    struct buffer table_low, table_high;
 };
 
 void overlay_deinit(struct overlay *overlay); /* Frees its memory, and leaves it empty. */
 
 /* Call this between two entries. Forgets the changes up to file->base, and returns the size of the
  * others. */
-size_t overlay_follow(struct overlay *overlay, const struct row_source *file);
+size_t overlay_follow(struct overlay *overlay, const struct buffer *tables,
+                      const struct row_source *file);
+/* Forgets the rows and keys that it has from the file, and does so again once the file has all
+ * changes so far. Then the overlay has nothing that those changes have deleted or replaced. */
+void overlay_purge(struct overlay *overlay);
 
 /* ---- writing ---- */
 

@@ -22,7 +22,20 @@ local function sometimes(one_in, value)
   if random(one_in) == 1 then return value end
 end
 
+-- While this is set, most operations are on a few rows or on new highest keys, and few affect many
+-- rows. The machine then keeps what it knows of the file across writes.
+local highest
+function M.set_steady(is_steady) highest = is_steady and 3 or nil end
+
+local function steady_key_value(column)
+  if column == "a" then return any { "a", "a", ("b"):rep(70) } end
+  if column == "c" or random(4) > 1 then return random(column == "c" and 2 or 3) end
+  if random(3) == 1 then highest = highest + 1 end
+  return highest + random(-1, 1)
+end
+
 local function key_value(column)
+  if highest then return steady_key_value(column) end
   if column == "a" then return any(VALUES.a) end
   if random(20) == 1 then return any(VALUES.integer) end
   return column == "c" and random(3) or random(-5, 30)
@@ -121,7 +134,7 @@ function M.schema(old)
       tables[name] = {
         key = KEYS[name],
         columns = columns,
-        keep_ms = name == "recent" and 700 or nil,
+        keep_ms = name == "recent" and (highest and 5000 or 700) or nil,
         indexes = draw_indexes(columns, old[name] and old[name].indexes or {}),
       }
     end
@@ -237,6 +250,8 @@ end
 
 local function draw_operation(schema, name, depth)
   local declared, choice = schema[name], random(depth < 3 and 100 or 85)
+  local is_wide = choice == 74 or choice == 75 or choice > 78 and choice <= 85 or choice > 93
+  if highest and (is_wide and random(8) > 1 or random(3) == 1) then choice = 55 end
   if choice <= 35 then return { kind = "put", row = M.row(declared) } end
   if choice <= 55 then return draw_get(declared) end
   if choice <= 67 then

@@ -29,6 +29,9 @@ function fsm.commands.delete(state, key, ctx)
   state.values[key.id] = nil
   ctx.sql.delete("counters", key)
 end
+function fsm.commands.delete_range(_, _, ctx)
+  ctx.sql.delete("counters", "all", { from = 1000, to = 2000 })
+end
 function fsm.commands.write_megabyte(_, _, ctx)
   ctx.sql.put("counters", { id = 0, value = 0, text = ("x"):rep(1024):rep(1024) })
 end
@@ -90,9 +93,11 @@ describe("reads of rows", function()
       post(name, "admin/snapshot")
     end
   end
-  -- A write empties SQLite's cache, and the next entry makes the machine forget its loaded rows.
+  -- A write empties SQLite's cache. If it deletes a range, the next entry also makes the machine
+  -- forget its loaded rows.
   local function empty_caches()
     for _ = 1, 2 do
+      post(leader, "command/delete_range")
       add(1)
       post(leader, "sql", '{"sql":"SELECT max(id) FROM counters"}')
     end

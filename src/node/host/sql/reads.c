@@ -47,8 +47,12 @@ static void look_up(void *context, const struct row_lookup *lookup, struct looku
 void sql_follow(struct host *host)
 {
     const struct machine *machine = &host->machine;
-    struct row_source file = {look_up, host, host->replica.applied, host->sql->file.base,
-                              .has_writer = true};
+    struct row_source file = {look_up,
+                              host,
+                              host->replica.applied,
+                              host->sql->file.base,
+                              .has_writer = true,
+                              .generation = host->sql->file.generation};
     if (machine->follow_rows == NULL || !sql_is_used(host)) return;
     host->sql->reads.found_index = 0;
     if (machine->follow_rows(machine->context, &file) <= UNWRITTEN_BYTES_MAX) return;

@@ -61,7 +61,7 @@ void fsm_take_sql(lua_State *L, int module)
 static size_t machine_follow_rows(void *context, const struct row_source *file)
 {
     struct fsm *fsm = context;
-    return overlay_follow(&fsm->rows->overlay, file);
+    return overlay_follow(&fsm->rows->overlay, &fsm->app->tables, file);
 }
 
 static struct slice machine_replaced_schema(void *context)
@@ -198,6 +198,7 @@ static void machine_empty_caches(void *context)
 {
     struct fsm *fsm = context;
     document_cache_deinit(&fsm->sql->documents);
+    overlay_purge(&fsm->rows->overlay);
 }
 
 void fsm_machine_rows(struct machine *machine)

@@ -12,6 +12,7 @@
 #define LOOKUP_STEPS 1000
 /* If the file lacks an index of a table with more rows, a read waits for the writer. */
 #define COLLECTED_ROWS_MAX 4096
+#define MISSES_PER_CEILING 13 /* a prime, so that tables which miss in turn each get a ceiling */
 
 /* ---- the row of a primary key ---- */
 
@@ -21,6 +22,7 @@ static bool is_removed(struct overlay *overlay, const struct row_read *read, str
 {
     struct mp_reader reader = mp_reader_of(row);
     uint64_t index;
+    if (!has_wide_changes(overlay)) return row.size == 0;
     if (!mp_read_u64(&reader, &index)) return true;
 
     read->expect(read->context, COUNT(overlay->expiries, sweep));
@@ -60,8 +62,7 @@ static struct slice resolve(struct overlay *overlay, const struct row_read *read
             !is_removed(overlay, read, key, row, written_at, version->at))
             continue;
         written_at = version->at;
-        row = change_at(overlay, written_at).values;
-        if (version->kind == ROWS_DELETE) row.size = 0;
+        row = row_of_version(overlay, version);
     }
 
     if (is_removed(overlay, read, key, row, written_at, SIZE_MAX)) return (struct slice){0};
@@ -220,9 +221,8 @@ static void load_row(struct overlay *overlay, const struct row_read *read, struc
     const struct slice key = key_of_stored(overlay, read, stored, row);
     page->last = overlay_make_slot(overlay);
     struct slot *slot = slot_at(overlay, page->last);
-    if (slot->loaded.size == 0) { /* The map is cleared whenever the file changes. */
-        slot->loaded = (struct span){overlay->bytes.size, row.size};
-        buffer_append_slice(&overlay->bytes, row);
+    if (slot->loaded.size == 0) {
+        overlay_set_loaded(overlay, slot, row);
         overlay->loaded_bytes += row.size + key.size;
     }
     if (read->index == NULL) return;
@@ -238,8 +238,7 @@ static void load_page(struct overlay *overlay, const struct row_read *read, stru
 {
     assert(overlay->found.index == overlay->file.base);
     struct row_page *page = read->page;
-    const bool filters = page->size >= FILTERED_ROWS_MIN &&
-                         (overlay->deletions.size > 0 || overlay->expiries.size > 0);
+    const bool filters = page->size >= FILTERED_ROWS_MIN && has_wide_changes(overlay);
     const uint64_t expired_below = filters ? find_expired_below(overlay, read) : 0;
     struct mp_reader rows = mp_reader_of(buffer_slice(&overlay->found.bytes));
     struct slice obsolete = {0};
@@ -333,7 +332,8 @@ static enum overlay_result resolve_index_key(struct overlay *overlay, const stru
 {
     /* A row that no change has written still has the index key that it has in the file. */
     const struct slot *slot = slot_at(overlay, number);
-    if (slot->stored != 0 && slot_at(overlay, slot->stored)->newest == 0) {
+    const struct slot *stored = slot->stored != 0 ? slot_at(overlay, slot->stored) : NULL;
+    if (stored != NULL && stored->newest == 0 && !stored->was_written) {
         *row = resolve(overlay, read, bytes_of(overlay, slot->primary), slot->stored);
         return OVERLAY_DONE;
     }
@@ -441,6 +441,37 @@ static bool is_loaded(const struct overlay *overlay, const struct row_read *read
     return read->page->generation == overlay->generation;
 }
 
+/* Finds the highest key of a table in the file and in the changes, unless the lookup fails. The
+ * table is in the map, but inserts may be the only reason for that. */
+static void find_ceiling(struct overlay *overlay, struct row_read read)
+{
+    if (overlay->schemas.size > 0) return; /* Ceilings are for the tables of one schema. */
+    struct row_page page = {.size = 1};
+    read.page = &page;
+    read.low = &overlay->table_low;
+    read.high = &overlay->table_high;
+    read.reverse = true;
+    key_begin(read.low, read.table);
+    key_begin(read.high, read.table);
+    buffer_append_byte(read.high, KEY_ABOVE);
+    fetch_page(overlay, &read, find_stored(overlay, &read));
+    if (page.generation != overlay->generation) return;
+
+    struct slice key;
+    const bool has_keys = next_slot(overlay, &read, &key) != 0;
+    struct ceiling *ceiling = ceiling_add(overlay, read.tables, read.table);
+    if (has_keys) ceiling_raise(ceiling, read.table, key);
+    overlay_unmap_table(overlay, &read);
+}
+
+static bool is_above_ceiling(struct overlay *overlay, const struct row_read *read)
+{
+    const struct ceiling *ceiling = ceiling_find(overlay, read->tables, read->table);
+    if (ceiling == NULL) return false;
+    overlay_map_changes(overlay, read);
+    return ceiling_is_below(ceiling, read->table, buffer_slice(read->low));
+}
+
 enum overlay_result overlay_find(struct overlay *overlay, const struct row_read *read,
                                  struct slice *row)
 {
@@ -450,12 +481,14 @@ enum overlay_result overlay_find(struct overlay *overlay, const struct row_read 
     enum overlay_result result = OVERLAY_DONE;
     size_t passed = 0; /* keys without rows */
     *row = (struct slice){0};
+    if (page->size == 1 && is_above_ceiling(overlay, read)) return OVERLAY_DONE;
 
     while (result == OVERLAY_DONE) {
         overlay_update_map(overlay, read);
         const size_t known = page->size == 1 ? known_slot(overlay, buffer_slice(read->low)) : 0;
         if (known != 0) {
             *row = resolve(overlay, read, buffer_slice(read->low), known);
+            overlay->usage.hits++;
             break;
         }
 
@@ -475,6 +508,9 @@ enum overlay_result overlay_find(struct overlay *overlay, const struct row_read 
 
         struct slice key;
         const size_t slot = next_slot(overlay, read, &key);
+        if (slot == 0 && page->size == 1 && ++overlay->misses % MISSES_PER_CEILING == 0 &&
+            ceiling_find(overlay, read->tables, read->table) == NULL)
+            find_ceiling(overlay, *read);
         if (slot == 0) break;
         if (read->index != NULL)
             result = resolve_index_key(overlay, read, &key, slot, row);

@@ -16,6 +16,9 @@
  * and from the file, and each refers to a primary key. An index key counts only if the current row
  * with that primary key still has it. So no change needs the old row, or removes an index key.
  *
+ * Two things outlive a write to the file: the loaded rows (kept.c), and the highest key of each
+ * table that gets new keys (ceilings.c).
+ *
  * The contents of the map differ between nodes. So the work here is only announced
  * (row_read.expect), and must never be charged to a command.
  */
@@ -56,14 +59,17 @@ struct span { /* of overlay.bytes */
 struct slot {
     size_t newest;      /* a version; 0: none */
     struct span loaded; /* the row in the file; empty: there is none, or it is not loaded */
+    uint32_t capacity;  /* of the space at loaded.offset */
+    bool was_written;   /* The file has got one of its versions. */
     /* The slot of an index key has only the row's primary key, and the slot of that key if the row
-     * in the file is loaded and has this index key. */
+     * in the file is loaded and has this index key, unless that slot `was_written`. */
     struct span primary;
     size_t stored;
 };
 
 struct version {
     enum rows_change kind;
+    uint32_t row_offset, row_size; /* The row is this far from `at`. A deletion has no bytes. */
     size_t at, slot, previous;
     size_t next; /* valid only within `resolve` */
 };
@@ -107,9 +113,16 @@ static inline struct row_change next_change(const struct overlay *overlay, size_
     return change;
 }
 
-static inline struct row_change change_at(const struct overlay *overlay, size_t at)
+static inline struct slice row_of_version(const struct overlay *overlay,
+                                          const struct version *version)
 {
-    return next_change(overlay, &at);
+    return slice_of(overlay->changes.data + version->at + version->row_offset, version->row_size);
+}
+
+/* Returns true if the map has a deletion of a range, or an expiry. */
+static inline bool has_wide_changes(const struct overlay *overlay)
+{
+    return overlay->deletions.size > 0 || overlay->expiries.size > 0;
 }
 
 /* Returns the tables of a schema. The old schemas are numbered from 0, and the present one, which
@@ -153,6 +166,10 @@ static inline size_t schema_before(const struct overlay *overlay, size_t at)
 void overlay_clear_map(struct overlay *overlay); /* The next read builds it again. */
 /* Adds the changes that the map lacks for this read. */
 void overlay_update_map(struct overlay *overlay, const struct row_read *read);
+/* Does that only for the tables and indexes that the map already covers, and for the ceilings. */
+void overlay_map_changes(struct overlay *overlay, const struct row_read *read);
+/* Stops adding the changes of the read's table, until overlay_update_map is called for it. */
+void overlay_unmap_table(struct overlay *overlay, const struct row_read *read);
 /* Returns the number of the slot of overlay.key, which is added if it is missing. */
 size_t overlay_make_slot(struct overlay *overlay);
 /* Adds an index key that refers to this primary key, and returns the number of its slot. */
@@ -166,6 +183,26 @@ bool overlay_is_emptied(const struct overlay *overlay, const struct sql_table *t
 /* Forgets the changes up to this index. Their bytes stay until the entry has ended, because
  * savepoints hold offsets. */
 void overlay_move_base(struct overlay *overlay, uint64_t base);
+
+/* ---- kept.c ---- */
+
+/* Makes the map fit a file that has got the changes before overlay.first, or clears it. */
+void overlay_keep_map(struct overlay *overlay);
+/* Copies the row that the file has for a slot, which may be no bytes. */
+void overlay_set_loaded(struct overlay *overlay, struct slot *slot, struct slice row);
+
+/* ---- ceilings.c: `key` is a whole primary key of the table ---- */
+
+struct ceiling;
+/* Returns null if the table's ceiling is unknown. The result is valid until the next lookup. */
+struct ceiling *ceiling_find(const struct overlay *overlay, const struct buffer *tables,
+                             const struct sql_table *table);
+/* Adds a ceiling below all keys. The caller must raise it to the table's highest key. */
+struct ceiling *ceiling_add(struct overlay *overlay, const struct buffer *tables,
+                            const struct sql_table *table);
+bool ceiling_is_below(const struct ceiling *ceiling, const struct sql_table *table,
+                      struct slice key);
+void ceiling_raise(struct ceiling *ceiling, const struct sql_table *table, struct slice key);
 
 /* ---- deletions.c ---- */
 

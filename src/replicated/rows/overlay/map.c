@@ -1,6 +1,9 @@
 /* Keeps the unwritten changes, and the map of their keys. internal.h describes both. */
 #include "replicated/rows/overlay/internal.h"
 
+#define SLOT_BYTES     128         /* the memory of a slot, without the bytes of its key */
+#define CATCH_UP_BYTES (64u << 10) /* of changes that are mapped only so that the map can stay */
+
 /* ---- the changes ---- */
 
 /* Follows a table from the schema `from`, in which it has this name, to an earlier or later one.
@@ -135,6 +138,20 @@ void overlay_clear_map(struct overlay *overlay)
     buffer_deinit(&overlay->expiries);
     buffer_deinit(&overlay->emptied);
     buffer_deinit(&overlay->bytes);
+    overlay->usage = (struct map_usage){0};
+}
+
+static void forget_file(struct overlay *overlay)
+{
+    buffer_deinit(&overlay->ceilings);
+    gaps_clear(&overlay->gaps);
+    overlay_clear_map(overlay);
+}
+
+void overlay_purge(struct overlay *overlay)
+{
+    overlay->purged = overlay->file.applied + 1;
+    forget_file(overlay);
 }
 
 static size_t make_slot(struct overlay *overlay, struct slice bytes)
@@ -143,6 +160,7 @@ static size_t make_slot(struct overlay *overlay, struct slice bytes)
     const struct state_value found = state_get(overlay->map, key);
     if (found.type != STATE_NIL) return (size_t)found.integer;
     buffer_append(&overlay->slots, &(struct slot){0}, sizeof(struct slot));
+    overlay->usage.slot_bytes += SLOT_BYTES + bytes.size;
     const size_t number = COUNT(overlay->slots, slot);
     state_put(NULL, overlay->map, key, state_integer((int64_t)number));
     return number;
@@ -240,18 +258,30 @@ static void map_change(struct overlay *overlay, const struct buffer *tables, siz
     const struct sql_table *present =
         follow_table(overlay, tables, change.table, schema_before(overlay, at),
                      COUNT(overlay->schemas, old_schema));
-    if (present == NULL || !(overlay->tables & table_bit(tables, present))) return;
+    if (present == NULL) return;
+    const bool puts = change.kind == ROWS_PUT || change.kind == ROWS_ADD;
+    struct ceiling *ceiling = puts ? ceiling_find(overlay, tables, present) : NULL;
+    const bool is_mapped = overlay->tables & table_bit(tables, present);
+    if (!is_mapped && ceiling == NULL) return;
 
     const bool is_one = key_of_change(overlay, tables, at, change, bounds);
-    key_rename(&overlay->key, present->name);
+    if (overlay->schemas.size > 0) key_rename(&overlay->key, present->name);
+    if (ceiling != NULL) ceiling_raise(ceiling, present, buffer_slice(&overlay->key));
+    if (!is_mapped) return;
+
     if (is_one) {
-        if (change.kind != ROWS_DELETE) {
+        if (puts) {
             gaps_fill(&overlay->gaps, buffer_slice(&overlay->key), at);
             map_index_keys(overlay, tables, present, change.values, at);
         }
         const size_t number = overlay_make_slot(overlay);
-        const struct version version = {change.kind, at, number, slot_at(overlay, number)->newest,
-                                        0};
+        const struct version version = {
+            .kind = change.kind,
+            .row_offset = (uint32_t)(change.values.data - (overlay->changes.data + at)),
+            .row_size = puts ? (uint32_t)change.values.size : 0,
+            .at = at,
+            .slot = number,
+            .previous = slot_at(overlay, number)->newest};
         buffer_append(&overlay->versions, &version, sizeof version);
         slot_at(overlay, number)->newest = COUNT(overlay->versions, version);
     } else if (change.kind == ROWS_EXPIRE) {
@@ -271,7 +301,18 @@ void overlay_update_map(struct overlay *overlay, const struct row_read *read)
     if (tables != overlay->tables || indexes != overlay->indexes) overlay_clear_map(overlay);
     overlay->indexes = indexes;
     overlay->tables = tables;
+    overlay_map_changes(overlay, read);
+}
 
+/* The table's slots stay, and become outdated. Setting its bit again clears them. */
+void overlay_unmap_table(struct overlay *overlay, const struct row_read *read)
+{
+    overlay->tables &= ~table_bit(read->tables, read->table);
+    gaps_clear(&overlay->gaps);
+}
+
+void overlay_map_changes(struct overlay *overlay, const struct row_read *read)
+{
     if (overlay->map == NULL) {
         overlay->map = state_build(true);
         overlay->generation++;
@@ -280,7 +321,7 @@ void overlay_update_map(struct overlay *overlay, const struct row_read *read)
 
     assert(overlay->mapped >= overlay->first); /* A written change must not count twice. */
     while (overlay->mapped < overlay->changes.size) {
-        read->expect(read->context, CHANGE_STEPS);
+        if (read->expect != NULL) read->expect(read->context, CHANGE_STEPS);
         const size_t at = overlay->mapped;
         const struct row_change change = next_change(overlay, &overlay->mapped);
         if (change.kind != ROWS_SCHEMA) map_change(overlay, read->tables, at, change);
@@ -294,8 +335,7 @@ void overlay_end_schema(struct overlay *overlay, struct slice schema)
     rows_parse_schema(buffer_slice(&old.bytes), &old.tables);
     buffer_append(&overlay->schemas, &old, sizeof old);
     overlay->tables = 0; /* Otherwise a new table would inherit the bit of one that was read. */
-    gaps_clear(&overlay->gaps);
-    overlay_clear_map(overlay);
+    forget_file(overlay);
 }
 
 void overlay_truncate(struct overlay *overlay, size_t size)
@@ -336,6 +376,7 @@ void overlay_move_base(struct overlay *overlay, uint64_t base)
     size_t written = 0;
     while (written < count && entries[written].index <= base)
         written++;
+    const bool was_plain = overlay->schemas.size == 0 && overlay->file.base >= overlay->purged;
     overlay->file.base = base;
     gaps_clear(&overlay->gaps);
     overlay->first = written < count ? entries[written].at : overlay->committed_size;
@@ -345,13 +386,22 @@ void overlay_move_base(struct overlay *overlay, uint64_t base)
         free_schema(ITEMS(overlay->schemas, old_schema));
         buffer_consume(&overlay->schemas, sizeof(struct old_schema));
     }
-    overlay_clear_map(overlay);
+    if (was_plain && overlay->mapped >= overlay->first)
+        overlay_keep_map(overlay);
+    else
+        forget_file(overlay);
 }
 
-size_t overlay_follow(struct overlay *overlay, const struct row_source *file)
+size_t overlay_follow(struct overlay *overlay, const struct buffer *tables,
+                      const struct row_source *file)
 {
     assert(overlay->committed_size == overlay->changes.size);
-    if (file->base > overlay->file.base) overlay_move_base(overlay, file->base);
+    if (file->generation != overlay->file.generation) forget_file(overlay);
+    if (file->base > overlay->file.base) {
+        if (overlay->map != NULL && overlay->changes.size - overlay->mapped <= CATCH_UP_BYTES)
+            overlay_map_changes(overlay, &(struct row_read){.tables = tables});
+        overlay_move_base(overlay, file->base);
+    }
     const uint64_t base = overlay->file.base;
     overlay->file = *file;
     overlay->file.base = base;
@@ -362,6 +412,10 @@ size_t overlay_follow(struct overlay *overlay, const struct row_source *file)
         entry->at -= overlay->first;
     FOR_EACH (schema, overlay->schemas, old_schema)
         schema->at -= overlay->first;
+    if (has_wide_changes(overlay)) overlay_clear_map(overlay);
+    FOR_EACH (version, overlay->versions, version)
+        version->at -= overlay->first;
+    overlay->mapped -= overlay->first;
 
     struct buffer kept = {0};
     buffer_append_slice(&kept, buffer_from(&overlay->changes, overlay->first));
@@ -370,7 +424,6 @@ size_t overlay_follow(struct overlay *overlay, const struct row_source *file)
     overlay->first = 0;
 
     gaps_clear(&overlay->gaps);
-    overlay_clear_map(overlay);
     return overlay->committed_size = kept.size;
 }
 
@@ -378,8 +431,7 @@ void overlay_deinit(struct overlay *overlay)
 {
     FOR_EACH (schema, overlay->schemas, old_schema)
         free_schema(schema);
-    gaps_clear(&overlay->gaps);
-    overlay_clear_map(overlay);
+    forget_file(overlay);
 
     buffer_deinit(&overlay->changes);
     buffer_deinit(&overlay->found.bytes);
@@ -394,5 +446,7 @@ void overlay_deinit(struct overlay *overlay)
     buffer_deinit(&overlay->primary_low);
     buffer_deinit(&overlay->primary_high);
     buffer_deinit(&overlay->collected);
+    buffer_deinit(&overlay->table_low);
+    buffer_deinit(&overlay->table_high);
     *overlay = (struct overlay){0};
 }
