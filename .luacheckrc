@@ -48,6 +48,7 @@ files["scripts/verify/sqlite"] = { std = "+busted" }
 files["spec/search/modules/workflows/mixed"] = { std = "fsm" }
 files["spec/system/clients/fsm.lua"] = { std = "fsm" }
 files["spec/support/compatibility/kept/scenario/app/fsm.lua"] = { std = "fsm" }
+files["scripts/verify/cluster/calls/fsm.lua"] = { std = "fsm" }
 files["scripts/verify/cluster/soak/fsm.lua"] = { std = "fsm" }
 files["spec/support/compatibility/upgrades/app/fsm.lua"] = { std = "fsm" }
 files["spec/support/compatibility/upgrades/handlers/api.lua"] = { read_globals = { "moonclave" } }

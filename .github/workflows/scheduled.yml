@@ -34,6 +34,8 @@ jobs:
             command: scripts/verify/cluster/run endurance minutes=120
           - name: archive
             command: scripts/verify/cluster/run archive minutes=60
+          - name: calls
+            command: scripts/verify/cluster/run calls
           - name: degraded
             command: scripts/verify/degraded/run all
           - name: leases
