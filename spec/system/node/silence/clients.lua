@@ -43,7 +43,9 @@ async function run({ connect }, url, name, say) {
   client.worker({ [name]: () => "done" }).run();
   // Node.js keeps idle connections for only five seconds, so they are made just before a renewal.
   await new Promise(resume => setTimeout(resume, 1700));
-  await Promise.all(Array.from({ length: 24 }, () => client.query("get", { name })));
+  // Calls with similar timeouts would share one.
+  const get = (_, i) => client.query("get", { name }, { timeout: 40 / 1.07 ** i });
+  await Promise.all(Array.from({ length: 24 }, get));
   say("ready");
 }]]
 
