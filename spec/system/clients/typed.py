@@ -15,6 +15,7 @@ with warehouse.typed(untyped) as client:
     client.query("shelf", {"location": "A1"}, consistency="stale")[0]["count"].bit_length()
     next(client.live("search", {"text": "tea"}))[0]["name"].upper()
     client.lock("leader").release()
+    client.gather([("command", "pick"), ("query", "shelf", {"location": "A1"})], timeout=1)[0]
 
     client.command("regster", {"email": "a"})  # wrong: misspelled
     client.command("register", {"email": 5})  # wrong: not a string

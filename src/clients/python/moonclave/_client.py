@@ -6,14 +6,16 @@ import logging
 import math
 import os
 import uuid
-from typing import Any, Callable, Literal, Mapping, Sequence
+from typing import Any, Callable, Iterable, Literal, Mapping, Sequence
 
 from ._errors import MoonclaveError
 from ._follow import Feed, Updates
+from ._gather import Gathering
 from ._lease import Lease
 from ._lock import Lock
 from ._nodes import Node
-from ._transport import Credentials, Transport, path_of
+from ._request import path_of
+from ._transport import Credentials, Transport
 from ._worker import Call, Worker
 
 
@@ -59,7 +61,7 @@ class Client:
     def command(
         self, name: str, args: Any = None, *, key: str | None = None, timeout: float | None = None
     ) -> Any:
-        """Applies a command once, also through failovers. The default idempotency key is random."""
+        """Applies a command once, also through failovers. By default, the client chooses a key."""
         return self._transport.command(name, args, timeout, key)
 
     def query(
@@ -69,6 +71,19 @@ class Client:
         """Runs a query. By default its result includes every command that has returned before."""
         parameters = "&consistency=" + consistency
         return self._transport.ask(path_of("query", name), args, timeout, parameters=parameters)
+
+    def gather(self, calls: Iterable[Sequence[Any]], *, timeout: float | None = None) -> list[Any]:
+        """Sends many commands and queries in few requests, and returns the list of their results.
+
+        A call is ("command", name, args, {"key": key}) or ("query", name, args, {"consistency":
+        "stale"}), and may end after the name or the arguments. Calls may be executed in any order.
+        If any fail, the others are still executed, and GatherError has all results and errors.
+
+        The list is sent in parts, and `timeout` applies to each part. Once a command, or a second
+        query in a row, has run out of time, the unsent calls fail at once with "unavailable".
+        """
+        timeout = self._transport.checked_timeout(timeout)
+        return Gathering(self._transport, list(calls), timeout).run()
 
     def live(self, name: str, args: Any = None, *, timeout: float = math.inf) -> Updates[Any]:
         """Yields a query's result, and then each new one, until none has come for `timeout`.

@@ -26,6 +26,27 @@ class MoonclaveError(Exception):
         return f"{self.code}: {self.message}"
 
 
+class GatherError(MoonclaveError):
+    """Some calls of a list have failed. The code is "calls_failed".
+
+    Each position of the list is a key of either `results` or `errors`. `outcome_unknown` is true if
+    it is for any of the errors, each of which has its own `key`.
+    """
+
+    def __init__(self, results: dict[int, Any], errors: dict[int, MoonclaveError]):
+        position, first = next(iter(errors.items()))
+        count = f"{len(errors)} of {len(results) + len(errors)} calls"
+        super().__init__({
+            "code": "calls_failed",
+            "message": f"{count} have failed, the first at position {position} with {first}",
+            "outcome_unknown": any(error.outcome_unknown for error in errors.values()),
+        })
+        self.results, self.errors, self.__cause__ = results, errors, first
+
+    def __reduce__(self) -> tuple[Any, ...]:  # A pool of processes pickles its exceptions.
+        return GatherError, (self.results, self.errors)
+
+
 def error_of(code: str, message: str, **fields: Any) -> MoonclaveError:
     return MoonclaveError({"code": code, "message": message, **fields})
 

@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING
 from ._clock import RENEW_SHARE, WATCH_S, Stopwatch, stopwatch
 from ._errors import MoonclaveError
 from ._renewal import start_thread
-from ._transport import Transport, path_of
+from ._request import path_of
+from ._transport import Transport
 
 if TYPE_CHECKING:
     from ._lease import Lease

@@ -7,7 +7,8 @@ from ._clock import RENEW_SHARE, Stopwatch, stopwatch
 from ._errors import MoonclaveError, error_of
 from ._follow import checked
 from ._renewal import Renewed, release, start_thread
-from ._transport import Transport, path_of
+from ._request import path_of
+from ._transport import Transport
 
 
 def unlock(transport: Transport, module: str, args: dict[str, Any]) -> bool:

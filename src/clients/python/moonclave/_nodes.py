@@ -17,7 +17,10 @@ from ._clock import WATCH_S, stopwatch
 from ._errors import MoonclaveError, error_of
 
 CHECK_S = 0.5  # the time limit of a readiness check, and the least time between two of them
-IDLE_S, IDLE_MAX = 30, 64  # limits of the idle connections to each node
+IDLE_S, IDLE_MAX = 30, 256  # limits of the idle connections to each node
+PIECE_BYTES = 65536
+# Unlike the default selector, these need no descriptor of their own. Windows has only the second.
+Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 # A waiting request calls such a function every WATCH_S with the seconds that it has left. The
 # function ends the request by returning the reason.
@@ -31,12 +34,17 @@ class Wire(io.RawIOBase):
         elapsed = stopwatch()
         self.left, self.watch = lambda: seconds - elapsed(), watch
         self.socket: Any = None
+        self.unsent: list[bytes] = []
 
     def wait_for(self, operation: Callable[..., Any], *args: Any) -> Any:
         while True:
-            self.socket.settimeout(max(min(self.left(), WATCH_S), 0.001))
-            with suppress(socket.timeout):
+            seconds = max(min(self.left(), WATCH_S), 0.001)
+            if seconds != self.socket.gettimeout():  # This system call is rarely needed.
+                self.socket.settimeout(seconds)
+            try:
                 return operation(*args)
+            except socket.timeout:
+                pass
             if why := "timed out" if self.left() <= 0 else self.watch(self.left()):
                 raise OSError(why)
 
@@ -61,7 +69,11 @@ class Wire(io.RawIOBase):
             self.wait_for(self.socket.do_handshake)
 
     def sendall(self, data: bytes) -> None:
-        rest = memoryview(data)
+        self.unsent.append(data)
+
+    def send_request(self) -> None:
+        """Sends the head and the body at once, where http.client would send two packets."""
+        rest = memoryview(b"".join(self.unsent))
         while rest:
             rest = rest[self.wait_for(self.socket.send, rest) :]
 
@@ -79,7 +91,7 @@ class Wire(io.RawIOBase):
 
 
 def has_event(connection: socket.socket, event: int, seconds: float) -> bool:
-    with selectors.DefaultSelector() as selector:
+    with Selector() as selector:
         selector.register(connection, event)
         return bool(selector.select(seconds))
 
@@ -104,7 +116,7 @@ class Node:
         self.name, self.port = parts.hostname, parts.port or (443 if self.tls else 80)
         self.address: Any = None  # the family and the address of a socket
         self.idle: deque[Any] = deque()
-        self.check_at = 0.0
+        self.check_at = self.gather_at = 0.0  # the earliest times for a check, and for gathering
         # If this node has failed its last check and another has passed: that node, and the time.
         self.substitute: tuple[Node, float] | None = None
 
@@ -147,11 +159,13 @@ class Node:
             connection.close()
 
     def request(
-        self, path: str, body: bytes | None, headers: dict[str, str], seconds: float, watch: Watch
+        self, path: str, body: bytes | None, headers: dict[str, str], seconds: float, watch: Watch,
+        pieces: list[bytes] | None = None,
     ) -> tuple[int, bytes]:
         """Sends a POST, or a GET if there is no body. Returns the response's status and body.
 
-        Raises "unavailable" if the request was not sent, and "timeout" if it may have been.
+        Raises "unavailable" if the request was not sent, and "timeout" if it may have been. The
+        list `pieces` then has the part of the body that has arrived.
         """
         wire, code = Wire(seconds, watch), "unavailable"
         try:
@@ -163,11 +177,14 @@ class Node:
                 raise OSError("connecting took too long")
             exchange: Any = http.client.HTTPConnection(self.authority)
             exchange.sock, code = wire, "timeout"
+            exchange.request("POST" if body else "GET", self.prefix + path, body, headers)
             # A node may reject a large request before it has read all of it.
             with suppress(ConnectionError):
-                exchange.request("POST" if body else "GET", self.prefix + path, body, headers)
+                wire.send_request()
             with exchange.getresponse() as response:
-                text = response.read()
+                while pieces is not None and (piece := response.read1(PIECE_BYTES)):
+                    pieces.append(piece)
+                text = b"".join([*(pieces or ()), response.read()])
             if exchange.sock and len(self.idle) < IDLE_MAX:
                 connection, wire.socket = wire.socket, None
                 self.idle.append((connection, os.getpid(), stopwatch()))

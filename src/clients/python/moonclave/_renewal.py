@@ -9,7 +9,8 @@ from typing import Any, Callable, Literal, TypeVar
 from ._cancel import Scope, current_scope, raise_if_cancelled, shielded
 from ._clock import TRUST_SHARE, WATCH_S, Stopwatch, stopwatch
 from ._errors import MoonclaveError, error_of
-from ._transport import Transport, path_of
+from ._request import path_of
+from ._transport import Transport
 
 Self = TypeVar("Self", bound="Renewed")
 

@@ -18,7 +18,8 @@ from ._clock import RENEW_SHARE, TRUST_SHARE, Stopwatch, stopwatch
 from ._errors import MoonclaveError
 from ._follow import checked
 from ._json import encode, parse
-from ._transport import Transport, is_outcome, path_of
+from ._request import path_of
+from ._transport import Transport, is_outcome
 
 TICK_S = 0.05  # how often the worker looks at its leases and timeouts
 ABANDON_S = 5  # how long the worker waits for an action that it has cancelled
