@@ -3,7 +3,7 @@
 -- request would otherwise receive the late response to the previous request.
 local M = {}
 
-local LINE_BYTES_MAX = 65536
+local HEAD_BYTES_MAX = 65536
 
 -- Reads from a connection until a deadline. The methods raise { why } if the data does not arrive.
 local reader = {}
@@ -12,19 +12,20 @@ reader.__index = reader
 local function fail(why) error({ why }) end
 
 function reader:receive()
-  local bytes, why = self.connection:receive(self.deadline, self.watch)
+  local bytes, why = self.connection:receive(self.deadline, self.request.watch)
   return bytes or fail(why)
 end
 
-function reader:line()
+-- Returns the text before `ending`, and skips the ending.
+function reader:up_to(ending)
   while true do
-    local stop = self.rest:find("\r\n", 1, true)
-    if stop then
-      local line = self.rest:sub(1, stop - 1)
-      self.rest = self.rest:sub(stop + 2)
-      return line
+    local first, last = self.rest:find(ending, 1, true)
+    if first then
+      local text = self.rest:sub(1, first - 1)
+      self.rest = self.rest:sub(last + 1)
+      return text
     end
-    if #self.rest > LINE_BYTES_MAX then fail "the answer is not HTTP" end
+    if #self.rest > HEAD_BYTES_MAX then fail "the answer is not HTTP" end
     self.rest = self.rest .. self:receive()
   end
 end
@@ -39,49 +40,47 @@ function reader:bytes(size)
   return table.concat(pieces)
 end
 
-function reader:headers()
-  local headers = {}
-  while true do
-    local name, value = self:line():lower():match "^([^:]*):%s*(.-)%s*$"
-    if not name then return headers end
-    headers[name] = value
-  end
-end
-
--- A node always sends a length, but a proxy may send chunks instead.
 function reader:chunks()
-  local chunks = {}
+  local chunks = self.request.chunks or {}
   while true do
-    local size = tonumber(self:line():match "^%x+" or fail "the answer is not HTTP", 16)
+    local size = tonumber(self:up_to "\r\n":match "^%x+" or fail "the answer is not HTTP", 16)
     if size == 0 then break end
     chunks[#chunks + 1] = self:bytes(size)
-    self:line()
+    self:up_to "\r\n"
   end
-  self:headers()
+  repeat
+  until self:up_to "\r\n" == "" -- There may be trailers.
   return table.concat(chunks)
 end
 
 -- Returns the status, the body, and whether the connection can be used again.
 function reader:response()
-  local minor, status = self:line():match "^HTTP/1%.([01]) (%d%d%d)"
+  local minor, status = self:up_to "\r":match "^HTTP/1%.([01]) (%d%d%d)"
   if not status then fail "the answer is not HTTP" end
-  local headers = self:headers()
+  local head = self:up_to "\n\r\n":lower() -- Each header begins with a line feed.
   if status < "200" then return self:response() end
-  local length = (headers["content-length"] or ""):match "^%d+$"
-  local body = headers["transfer-encoding"] == "chunked" and self:chunks()
+
+  -- A search for plain text is many times faster than one for a pattern.
+  local function header(start)
+    local _, last = head:find(start, 1, true)
+    return last and head:match("^%s*([^\r ]*)", last + 1)
+  end
+  local length = (header "\ncontent-length:" or ""):match "^%d+$"
+  local body = header "\ntransfer-encoding:" == "chunked" and self:chunks()
     or length and self:bytes(tonumber(length))
     or fail("the answer has the status " .. status .. ", and no length")
   return tonumber(status),
     body,
-    minor == "1" and headers.connection ~= "close" and self.rest == ""
+    minor == "1" and header "\nconnection:" ~= "close" and self.rest == ""
 end
 
 ---Sends a request to a node, and reads the response.
 ---@param connect fun(node: table, deadline: number, watch?: function): table?, string? returns an
 ---  idle or new connection
 ---@param node table as README.md describes
----@param request { method: string, path: string, headers: string, body: string, watch?: function }
----  each header line ends with CR LF; `watch` can end any wait, as in clock.wait
+---@param request { method: string, path: string, headers: string, body: string, watch?: function,
+---  chunks?: string[] } each header line ends with CR LF; `watch` can end any wait, as in
+---  clock.wait; `chunks` receives those of the response, even if it breaks off
 ---@param deadline number on the clock of the host's `now`
 ---@return integer? status nil if no response arrived
 ---@return string body if the status is nil: the reason
@@ -108,7 +107,7 @@ function M.request(connect, node, request, deadline)
   local fine, status, body, reusable = pcall(
     reader.response,
     setmetatable(
-      { connection = connection, deadline = deadline, watch = request.watch, rest = "" },
+      { connection = connection, deadline = deadline, request = request, rest = "" },
       reader
     )
   )

@@ -3,11 +3,13 @@
 -- to use it. Misuse raises an error; a failure of a call is returned.
 local acquire_lock = require "moonclave_client.lock"
 local follow = require "moonclave_client.follow"
+local gather = require "moonclave_client.gather"
 local json = require "moonclave_client.json"
 local new_worker = require "moonclave_client.worker"
 local nodes = require "moonclave_client.nodes"
 local pool = require "moonclave_client.pool"
 local retry = require "moonclave_client.retry"
+local sessions = require "moonclave_client.sessions"
 local take_lease = require "moonclave_client.lease"
 local token = require "moonclave_client.token"
 local host = require(
@@ -82,6 +84,8 @@ local OPTIONS = {
   },
 }
 
+local LISTED_OPTIONS = { command = "key", query = "consistency" }
+
 -- Returns an error message if the options are invalid, or nil. `known` names the allowed options.
 -- `surplus` is the next argument, which may be a further result of a nested call, such as an error.
 local function wrong_option(options, known, surplus)
@@ -112,7 +116,19 @@ local function new_call(self, kind, name, arguments, options, known, surplus)
   local fine, call = pcall(retry.call, kind, name, arguments)
   if not fine then error(call, 3) end
   call.parameters = options.consistency and "&consistency=" .. options.consistency or ""
+  call.needs_key = kind == "command" and not options.key
+  if options.key then sessions.use_key(call, options.key) end
   return call
+end
+
+-- Returns the call for an entry of a list.
+local function listed_call(self, entry)
+  local known = type(entry) == "table" and LISTED_OPTIONS[entry[1]]
+  for key in pairs(known and entry or {}) do
+    if type(key) ~= "number" or key > 4 then known = nil end
+  end
+  if not known then error('a call is { "command" or "query", name, arguments, options }', 0) end
+  return (new_call(self, entry[1], entry[2], entry[3], entry[4] or {}, known))
 end
 
 local function print_to_stderr(message) io.stderr:write(message, "\n") end
@@ -142,28 +158,6 @@ local function site_at(address, ca_file)
         ca_file = ca_file,
       }
     or nil
-end
-
--- math.random is unsuitable: LuaJIT and Lua before 5.4 produce the same numbers after every start.
--- The file is opened each time, so that forked processes share no buffer.
-local function random_bytes(count)
-  local file = io.open("/dev/urandom", "rb")
-  if not file then
-    error("this system has no /dev/urandom: give each command a random `key` of its own", 0)
-  end
-  file:setvbuf "no"
-  local bytes = assert(file:read(count))
-  file:close()
-  return bytes
-end
-
-local function new_key()
-  return (
-    (host.random_bytes or random_bytes)(16):gsub(
-      ".",
-      function(byte) return ("%02x"):format(byte:byte()) end
-    )
-  )
 end
 
 local function outcome(self, result, err)
@@ -216,6 +210,11 @@ function M.connect(options, surplus)
     current = list[1],
     lease_groups = {}, -- by module, for renewal.lua
     unsettled = { newer = {}, older = {}, count = 0 }, -- idempotency keys, for retry.lua
+    sessions = {}, -- the idle ones; this and the next three fields are for sessions.lua
+    window = sessions.WINDOW_MAX,
+    keys = 0,
+    open_at = 0,
+    gathered_bytes_max = 256 * 1024, -- until a node finds a gathered request too large
     log = options.log or print_to_stderr,
     timeout = options.timeout or TIMEOUT_S,
     sign_in = sign_in,
@@ -227,16 +226,14 @@ end
 ---exactly once if a result is returned.
 ---@param name string
 ---@param arguments? any   plain data
----@param options? { timeout?: number, key?: string } key: the idempotency key; by default a new
----  random one
+---@param options? { timeout?: number, key?: string } key: the idempotency key; by default the
+---  client chooses one
 ---@return any result      `null` if the command has returned nothing; nil after an error
 ---@return table? err has `code`, `message`, and the app's own fields. With `outcome_unknown`, the
 ---  command may have been applied: send it again with `err.key` to learn its outcome
 function client:command(name, arguments, options, surplus)
   options = options or {}
   local call = new_call(self, "command", name, arguments, options, "timeout, key", surplus)
-  call.key = options.key or new_key()
-  call.once = "idempotency-key: " .. call.key .. "\r\n"
   local result, err = retry.ask(self, call, options.timeout or self.timeout)
   if err then return nil, retry.reported(self, err) end
   return result
@@ -253,6 +250,25 @@ function client:query(name, arguments, options, surplus)
   local call =
     new_call(self, "query", name, arguments, options, "timeout, consistency", surplus)
   return outcome(self, retry.ask(self, call, options.timeout or self.timeout))
+end
+
+---Sends many commands and queries in few requests. They may be executed in any order, and one that
+---fails does not stop the others:
+---
+---    assert(client:gather { { "command", "pay", { cents = 5 } }, { "query", "total" } })
+---
+---@param calls table[] each { "command", name, arguments, { key = ... } } or { "query", name,
+---  arguments, { consistency = ... } }, which may end after the name or the arguments
+---@param options? { timeout?: number } timeout: for each part in which the list is sent. Once a
+---  command, or a second query in a row, has run out of time, the unsent calls are "unavailable"
+---@return any[]? results  in the order of the calls, with `null` for nothing; nil if a call fails
+---@return table? err has the code "calls_failed", and the tables `results` and `errors`, one of
+---  which has each position. It has `outcome_unknown` if any of the errors does
+function client:gather(calls, options, surplus)
+  options = options or {}
+  new_call(self, "list", "gather", nil, options, "timeout", surplus)
+  if type(calls) ~= "table" then error("the calls must be a list", 2) end
+  return outcome(self, gather(self, calls, listed_call, options.timeout or self.timeout))
 end
 
 ---Iterates over the results of a live query:
@@ -311,7 +327,7 @@ end
 function client:lock(name, options, surplus)
   options = options or {}
   new_call(self, "lock", name, nil, options, "ttl, wait, owner, module, on_lost", surplus)
-  return outcome(self, acquire_lock(self, name, options, new_key()))
+  return outcome(self, acquire_lock(self, name, options, sessions.new_key(host)))
 end
 
 ---Takes a lease of the module moonclave.leases. lease.lua describes the result.
@@ -325,7 +341,7 @@ end
 function client:lease(options, surplus)
   options = options or {}
   new_call(self, "command", "grant", nil, options, "ttl, values, module, on_lost", surplus)
-  return outcome(self, take_lease(self, options, new_key()))
+  return outcome(self, take_lease(self, options))
 end
 
 ---Creates a worker for the actions of workflows, or for the action "job" of a queue. An action

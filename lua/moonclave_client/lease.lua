@@ -32,12 +32,12 @@ function lease:delete(name) return change(self, "delete", name) end
 function lease:release() return renewal.release(self, { id = self.id }) end
 lease.__close = lease.release
 
--- Implements client:lease. `key` is the idempotency key of the grant.
-return function(client, options, key)
+-- Implements client:lease.
+return function(client, options)
   local module, ttl = options.module or "leases", options.ttl or 10
   local arguments = { ttl_ms = math.ceil(ttl * 1000), values = options.values }
   local call = retry.call("command", module .. ".grant", arguments)
-  call.key, call.once, call.urgent_s = key, "idempotency-key: " .. key .. "\r\n", ttl
+  call.needs_key, call.urgent_s = true, ttl
   local age = clock.stopwatch(client.host)
   local granted, err = retry.ask(client, call, client.timeout)
   if err then return nil, err end

@@ -26,7 +26,7 @@ end
 M.monotonic = pcall(uptime) and uptime or nil
 
 -- Returns the id of this process, or nil on a system that does not show it in a file.
-local function process_id()
+function M.process_id()
   local file = io.open "/proc/self/stat"
   if not file then return nil end
   local id = file:read "*n"
@@ -74,7 +74,7 @@ end
 
 function connection:is_quiet()
   -- After a fork, two processes could receive each other's responses.
-  if self.process ~= process_id() then return false end
+  if self.process ~= M.process_id() then return false end
   local _, why = self.socket:receive(1)
   return why == "timeout" or why == "wantread"
 end
@@ -161,7 +161,7 @@ local function connect(node, deadline, watch)
   local tcp, problem = socket.tcp()
   if not tcp then return nil, problem end
   tcp:settimeout(0)
-  local self = setmetatable({ socket = tcp, node = node, process = process_id() }, connection)
+  local self = setmetatable({ socket = tcp, node = node, process = M.process_id() }, connection)
   local fine, why = self:open(deadline, watch)
   if fine then return self end
   self:close()

@@ -6,7 +6,7 @@ local semaphore = require "ngx.semaphore"
 
 local M = {}
 
-local IDLE_MS, IDLE_MAX = 30000, 64 -- limits of the idle connections to each node
+local IDLE_MS, IDLE_MAX = 30000, 256 -- limits of the idle connections to each node
 local PIECE_BYTES = 65536
 local REJECTIONS = { [404] = true, [409] = true, [429] = true } -- the usual statuses of an app
 

@@ -9,7 +9,8 @@ local ADDRESS_S = 30 -- a host name is resolved again after this time, and after
 
 ---Adds a node to a list. `site` has the URL and its parts, which all nodes of that URL share.
 function M.add(nodes, site)
-  local node = { site = site, number = #nodes + 1, idle = {}, resolve_at = 0, check_at = 0 }
+  local node =
+    { site = site, number = #nodes + 1, idle = {}, resolve_at = 0, check_at = 0, gather_at = 0 }
   nodes[node.number] = setmetatable(node, { __index = site })
 end
 

@@ -1,7 +1,7 @@
 -- The idle connections to a node, for the hosts that have no pool of their own.
 local M = {}
 
-local IDLE_MAX = 16
+local IDLE_MAX = 256
 
 ---Keeps a connection for a later request, or closes it if there are enough.
 function M.keep(connection)

@@ -1,9 +1,10 @@
--- Sends one call until it has an outcome: decides which node to ask, how long to wait, and whether
--- to ask again. Every call is safe to repeat, because a command has an idempotency key or a
--- session, or only renews or releases a lease. The guide's page on HTTP lists the errors.
+-- Sends calls until they have outcomes: decides which node to ask, how long to wait, and whether to
+-- ask again. Every call is safe to repeat, because a command has an idempotency key or a session,
+-- or only renews or releases a lease. The guide's page on HTTP lists the errors.
 local clock = require "moonclave_client.clock"
 local json = require "moonclave_client.json"
 local nodes = require "moonclave_client.nodes"
+local sessions = require "moonclave_client.sessions"
 local token = require "moonclave_client.token"
 
 local M = {}
@@ -20,6 +21,9 @@ local NODE_SHARE = 0.9
 -- key would apply the command again. By default a key is kept at least twice this long.
 local COMMAND_S_MAX = 150
 local UNSETTLED_MAX = 10000 -- a client remembers at least so many keys whose outcome is unknown
+local ALONE_S = 60 -- a node that has rejected a gathered request gets single ones for this long
+local SESSION_ENDED =
+  "the reply was lost with its session: query the state to learn the outcome"
 local OTHER_OWNER = "the new token may not own the idempotency key"
 
 -- Classifies a node's errors by status and code. "again" means that the request was not executed,
@@ -97,6 +101,7 @@ local function escaped(byte) return ("%%%02X"):format(byte:byte()) end
 ---not plain data.
 function M.call(kind, name, arguments)
   return {
+    kind = kind,
     name = name,
     path = "/v1/" .. kind .. "/" .. name:gsub("[^A-Za-z0-9_.~-]", escaped),
     body = type(arguments) == "nil" and "" or json.encode(arguments, "arguments"),
@@ -105,15 +110,30 @@ function M.call(kind, name, arguments)
   }
 end
 
--- Sends the call to one node. Returns "result" and the result, or a meaning (see MEANINGS) and the
--- error. Without a valid response, returns "again" or "unknown" and a message.
+-- Returns one call that carries several, as "Many calls in one request" in the guide describes.
+local function gathered(calls)
+  local lines, once = {}, nil
+  for i, call in ipairs(calls) do
+    lines[i] = ('["%s",%s,%s,%s]'):format(
+      call.kind,
+      json.encode(call.name, "name"),
+      call.body == "" and "[]" or call.body,
+      call.sequence or json.encode(call.key or call.parameters:match "%l+$" or json.null, "key")
+    )
+    once = once or call.session and "moonclave-session: " .. call.session.id .. "\r\n"
+  end
+  local body = table.concat(lines, "\n")
+  return { path = "/v1/command/$calls", parameters = "", once = once, body = body, chunks = {} }
+end
+
+-- Sends a call to one node. The results are those of http.request.
 local function attempt(client, call, progress, seconds)
   local now, node = client.host.now, progress.node
   local began = now()
-  local deadline = began + seconds + call.wait_s
+  local deadline = began + seconds + progress.wait_s
   local function watch()
     if client.closed then return client.closed.message end
-    if now() < began + call.wait_s + progress.patience_s then return nil end
+    if now() < began + progress.wait_s + progress.patience_s then return nil end
     if nodes.substitute(node, began) then return "the node is silent or not ready" end
     nodes.check(client, node, deadline)
   end
@@ -124,26 +144,32 @@ local function attempt(client, call, progress, seconds)
     math.ceil(seconds * NODE_SHARE * 1000),
     call.parameters
   )
-  local status, body, sent = nodes.request(client, node, {
+  return nodes.request(client, node, {
     method = "POST",
     path = path,
     headers = "content-type: application/json\r\n"
       .. progress.credentials.header
       .. (call.once or ""),
     body = call.body,
+    chunks = call.chunks,
     watch = watch,
   }, deadline)
+end
+
+-- Returns "result" and the result in a response, or a meaning (see MEANINGS) and the error. Without
+-- a valid response, returns "again" or "unknown" and a message. "unused" means that the command's
+-- session has ended without applying it.
+local function interpret(client, call, credentials, status, body, sent)
   if not status then return sent and "unknown" or "again", body end
 
   local value, integer = json.decode(body)
   if integer then
-    error(
-      (
-        "%s was answered, but the answer has the integer %s, which %s cannot hold: "
-        .. "let the app return it as a string"
-      ):format(call.name, integer, _VERSION),
-      0
-    )
+    local message = "%s was answered, but the answer has the integer %s, which %s cannot hold: "
+      .. "let the app return it as a string"
+    call.problem = message:format(call.name, integer, _VERSION)
+    local err = { code = "bad_response", message = call.problem, key = call.key }
+    err.outcome_unknown = call.key and true
+    return "rejected", M.error(err)
   end
   if status == 200 and type(value) ~= "nil" then return "result", value end
 
@@ -152,6 +178,19 @@ local function attempt(client, call, progress, seconds)
     local message = ("the response, with the status %d, is not that of a node"):format(status)
     if status < 400 or status >= 500 then return "unknown", message end
     err = { code = "bad_response", message = message }
+  end
+
+  -- The message tells the end of the command's session from an app's rejection with this code.
+  local start = call.sequence and "session " .. call.key:match "%d+" .. " is not open"
+  if
+    start
+    and err.code == "session_expired"
+    and tostring(err.message):sub(1, #start) == start
+  then
+    client.sessions = {}
+    if err.unused then return "unused", err.message end
+    -- Even a first attempt may have been applied, if a proxy has repeated it.
+    err = { code = "sequence_too_old", message = SESSION_ENDED }
   end
 
   err.status, requests[err] = status, call.name
@@ -163,8 +202,7 @@ local function attempt(client, call, progress, seconds)
   end
   if is_unknown and call.key then
     err.outcome_unknown, err.key = true, call.key
-    progress.name = progress.credentials.name
-    progress.owner = progress.owner or progress.name
+    call.token_name, call.owner = credentials.name, call.owner or credentials.name
   end
   return meaning, M.error(err)
 end
@@ -183,75 +221,7 @@ local function move_on(client, progress, began)
   progress.pause_s = math.min(progress.pause_s * 2, PAUSE_S_MAX)
 end
 
--- This function and the next are the steps of M.ask, which keeps their state in `progress`. A step
--- returns nothing if the call continues, and otherwise the same as `attempt`.
-local function get_token(client, _, progress)
-  local credentials, why = token.get(client, progress.rejected)
-  progress.credentials = credentials
-  if why then
-    return "rejected", M.error { code = "unauthorized", status = 401, message = why }
-  end
-end
-
-local function ask_node(client, call, progress, seconds)
-  local began, reasons = client.host.now(), progress.reasons
-  -- Under another owner, the same key would apply the command again. The owner of the unknown
-  -- attempts is the name in their token, or else the token itself.
-  local name = progress.credentials.name
-  local owner = name or progress.credentials.header
-  if call.key and (progress.owner or owner) ~= owner then
-    progress.maybe_done, reasons["not sent again"] = true, OTHER_OWNER
-    return "rejected", {}
-  end
-
-  local meaning, value = attempt(client, call, progress, seconds)
-  if meaning == "result" then return meaning, value end
-
-  local label, status = nodes.label(progress.node), type(value) == "table" and value.status
-  -- The last attempt may be cut short, so its timeout must not replace an earlier, better reason.
-  reasons[label] = meaning == "again" and value == "timeout" and reasons[label] or value
-
-  if status == 401 and client.sign_in and not progress.rejected then
-    progress.rejected, progress.credentials = progress.credentials, nil
-    return
-  end
-  if meaning == "outcome" or meaning == "rejected" then return meaning, value end
-
-  if meaning == "unknown" then
-    progress.maybe_done, progress.name, progress.owner = true, name, owner
-  end
-  if status == 504 and not call.once then
-    progress.attempt_s = math.huge -- Each attempt of a slow query starts from the beginning.
-  elseif client.host.now() - began >= seconds * NODE_SHARE then
-    progress.attempt_s = progress.attempt_s * 2
-  end
-  move_on(client, progress, began)
-
-  -- Only a worker has a session instead of a key. It sends smaller commands while disks are full.
-  local is_worker = call.once and call.once:find "^moonclave%-session"
-  if is_worker and status == 507 and not progress.maybe_done then return "rejected", value end
-end
-
-local function give_up(client, call, reasons, maybe_done)
-  if client.closed and not (maybe_done and call.once) then return nil, client.closed end
-  local list = {}
-  for address, why in pairs(reasons) do
-    list[#list + 1] = address .. ": " .. tostring(why)
-  end
-  table.sort(list)
-  local what = not maybe_done and "was not executed: no node accepted it in time"
-    or call.once and "may or may not have been applied"
-    or "was not answered in time"
-  return nil,
-    M.error {
-      code = maybe_done and "timeout" or "unavailable",
-      key = call.key,
-      outcome_unknown = maybe_done and call.once and true or nil,
-      message = ("%s %s (%s)"):format(call.name, what, table.concat(list, "; ")),
-    }
-end
-
--- Returns true if the end of a step also settles the earlier attempts of a command.
+-- Returns true if the end of an attempt also settles the earlier attempts of a command.
 local function settles(meaning, err)
   return meaning == "result"
     or meaning == "outcome" and not INCONCLUSIVE[err.status .. " " .. err.code]
@@ -260,7 +230,8 @@ end
 -- Records whether a key's outcome is unknown, so that it stays unknown when the program sends the
 -- key again. `record` is nil, or has the `name` of the token. A user's token is not kept, because
 -- the program may know that its next token is for the same user.
-local function remember(client, key, record)
+local function remember(client, call, record)
+  local key = call.lasting_key
   if not key then return end
   local keys = client.unsettled
   keys.newer[key], keys.older[key] = record, nil
@@ -269,53 +240,220 @@ local function remember(client, key, record)
   client.unsettled = { newer = {}, older = keys.newer, count = 0 }
 end
 
----Returns the result of a call, or nil and an error. The client's coroutines share the nodes, the
----token, and `client.current`: the node to ask first.
----@param call table from M.call. A command also has `once`, the header lines that make its retries
----  safe, and its `key`. `wait_s` is the time for which the node may delay its response. A call
----  that is useless after `urgent_s` gets shorter attempts. A command without a key succeeds if it
----  is rejected with `done_code` after an attempt that may have been applied
+---Ends a call without a reply. `cause` is its error unless it may have been applied.
+function M.give_up(client, call, cause)
+  local maybe_done, list = call.maybe_done, {}
+  if maybe_done then remember(client, call, { name = call.token_name }) end
+  for address, why in pairs(call.reasons or {}) do
+    list[#list + 1] = address .. ": " .. tostring(why)
+  end
+  table.sort(list)
+
+  local what = not maybe_done and "was not executed: no node accepted it in time"
+    or call.once and "may or may not have been applied"
+    or "was not answered in time"
+  call.has_ended = true
+  call.err = not (maybe_done and call.once) and (cause or client.closed)
+    or M.error {
+      code = maybe_done and "timeout" or "unavailable",
+      key = call.key,
+      outcome_unknown = maybe_done and call.once and true or nil,
+      message = ("%s %s (%s)"):format(call.name, what, table.concat(list, "; ")),
+    }
+end
+
+-- Ends a call with a result, an outcome or a rejection.
+local function conclude(client, call, meaning, value)
+  call.has_ended, call.is_settled = true, settles(meaning, value)
+  if call.is_settled then remember(client, call, nil) end
+
+  local is_doubtful = call.maybe_done and call.once
+  if meaning == "result" then
+    call.result = value
+  elseif is_doubtful and value.code == call.done_code then
+    call.result = true
+  elseif is_doubtful and not call.is_settled and not (call.key and is_purged(value)) then
+    M.give_up(client, call)
+  else
+    call.err = value
+    if value.outcome_unknown and not call.is_settled then
+      remember(client, call, { name = call.token_name })
+    end
+  end
+end
+
+-- Acts on a call's response. Returns true if another node should be asked.
+local function judge(client, call, progress, ...)
+  local credentials = progress.credentials
+  local meaning, value = interpret(client, call, credentials, ...)
+  if meaning == "result" then return conclude(client, call, meaning, value) end
+
+  local label, status = nodes.label(progress.node), type(value) == "table" and value.status
+  -- The last attempt may be cut short, so its timeout must not replace an earlier, better reason.
+  call.reasons[label] = meaning == "again" and value == "timeout" and call.reasons[label]
+    or value
+  if status == 401 and progress.may_refresh then
+    progress.rejected = credentials
+    return
+  end
+
+  if meaning == "unused" then return sessions.use_key(call, call.lasting_key) end
+  if meaning == "outcome" or meaning == "rejected" then
+    return conclude(client, call, meaning, value)
+  end
+
+  if meaning == "unknown" then
+    call.maybe_done, call.token_name, call.owner = true, credentials.name, credentials.owner
+  end
+  call.elapsed = call.maybe_done and progress.elapsed
+  -- Each attempt of a slow query starts from the beginning.
+  if status == 504 and not call.once then progress.attempt_s = math.huge end
+  if status == 507 and call.is_work and not call.maybe_done then
+    conclude(client, call, "rejected", value) -- A worker then sends smaller commands.
+  end
+  return true
+end
+
+-- Returns the calls that have not ended, and may be sent with these credentials, if there are any.
+-- Under another owner, the same key would apply the command again. The owner of the unknown
+-- attempts is the name in their token, or else the token itself.
+local function sendable(client, calls, credentials)
+  local list, owner = {}, credentials and credentials.owner
+  for _, call in ipairs(calls) do
+    if owner and call.key and not call.has_ended then
+      if (call.owner or owner) ~= owner then
+        call.maybe_done, call.reasons["not sent again"] = true, OTHER_OWNER
+        M.give_up(client, call)
+      elseif call.session and call.session.owner ~= owner then
+        sessions.use_key(call, sessions.new_key(client.host))
+      end
+    end
+    if not call.has_ended then list[#list + 1] = call end
+  end
+  return list
+end
+
+-- Makes one attempt for all calls. Returns true if the node does not take them together.
+local function ask_node(client, calls, progress, seconds)
+  local began, node, is_gathered, lines = client.host.now(), progress.node, calls[2], {}
+  if is_gathered and began < node.gather_at then return true end
+  local request = is_gathered and gathered(calls) or calls[1]
+  local status, body, sent = attempt(client, request, progress, seconds)
+  progress.may_refresh = client.sign_in and not progress.rejected
+
+  if is_gathered and (status or 200) == 200 then
+    for line in (status and body or table.concat(request.chunks)):gmatch "[^\n]+\n?" do
+      local position, own, value = line:match "^%[(%d+),(%d+),(.*)%]\n"
+      if position then
+        lines[position + 1] =
+          { tonumber(own), own == "200" and value or '{"error":' .. value .. "}" }
+      end
+    end
+    if status then
+      status, body, sent = nil, "the response is incomplete", true
+    end
+  elseif is_gathered and status == 413 then
+    client.gathered_bytes_max = #request.body / 2
+    return true
+  elseif
+    is_gathered
+    and status >= 400
+    and status <= 405
+    and not (status == 401 and progress.may_refresh)
+  then
+    node.gather_at = began + ALONE_S
+    return true
+  end
+
+  local must_move
+  for i, call in ipairs(calls) do
+    local response = lines[i] or { status, body }
+    must_move = judge(client, call, progress, response[1], response[2], sent) or must_move
+  end
+  if progress.rejected == progress.credentials then progress.credentials = nil end
+  if not must_move then return end
+
+  if client.host.now() - began >= seconds * NODE_SHARE then
+    progress.attempt_s = progress.attempt_s * 2
+  end
+  move_on(client, progress, began)
+end
+
+local function get_token(client, calls, progress)
+  local credentials, why = token.get(client, progress.rejected)
+  progress.credentials = credentials
+  for _, call in ipairs(why and calls or {}) do
+    conclude(
+      client,
+      call,
+      "rejected",
+      M.error { code = "unauthorized", status = 401, message = why }
+    )
+  end
+end
+
+---Sends calls together until each `has_ended`, with a `result` or an `err`. If the node does not
+---take gathered calls, returns early, and the caller must settle the remaining calls one by one.
+---The client's coroutines share the nodes, the token, and `client.current`: the node to ask first.
+---@param calls table[] from M.call. A command also has `once`, the header lines that make its
+---  retries safe, and its `key`. `wait_s` is the time for which the node may delay its response. A
+---  call that is useless after `urgent_s` gets shorter attempts. A command without a key succeeds
+---  if it is rejected with `done_code` after an attempt that may have been applied. A worker's
+---  command has `is_work`
 ---@param timeout_s number for all attempts together, in addition to `wait_s`
-function M.ask(client, call, timeout_s)
-  if call.once then timeout_s = math.min(timeout_s, COMMAND_S_MAX) end
-  local elapsed = clock.stopwatch(client.host)
-  local useful_s = math.min(timeout_s, call.urgent_s or timeout_s)
-  local earlier = client.unsettled.newer[call.key] or client.unsettled.older[call.key]
+function M.settle(client, calls, timeout_s)
+  for _, call in ipairs(calls) do
+    if call.once then timeout_s = math.min(timeout_s, COMMAND_S_MAX) end
+    local earlier = client.unsettled.newer[call.lasting_key]
+      or client.unsettled.older[call.lasting_key]
+    if earlier and not call.maybe_done then
+      call.maybe_done, call.token_name, call.owner = true, earlier.name, earlier.name
+    end
+    call.reasons = call.reasons or {}
+  end
+
+  local first = calls[1]
+  local elapsed = first.elapsed or clock.stopwatch(client.host)
+  local useful_s = math.min(timeout_s, first.urgent_s or timeout_s)
   local progress = {
-    maybe_done = earlier ~= nil,
-    name = earlier and earlier.name,
-    owner = earlier and earlier.name,
     node = client.current,
     credentials = client.credentials,
     attempt_s = math.min(math.max(useful_s / 4, ATTEMPT_S_MIN), ATTEMPT_S_MAX),
     patience_s = PATIENCE_S,
     pause_s = PAUSE_S,
+    wait_s = first.wait_s,
     failures = 0,
-    reasons = {},
-    left_s = function() return timeout_s + call.wait_s - elapsed() end,
+    elapsed = elapsed,
+    left_s = function() return timeout_s + first.wait_s - elapsed() end,
   }
 
   -- The outcome of a shorter attempt than `last_s` could only be unknown.
-  local left_s, last_s = timeout_s, math.min(0.05, timeout_s / 10)
-  while left_s >= last_s and not client.closed do
+  local last_s = math.min(0.05, timeout_s / 10)
+  local left_s = first.elapsed and progress.left_s() or timeout_s
+  calls = sendable(client, calls, progress.credentials)
+  while calls[1] and left_s >= last_s and not client.closed do
     local step = progress.credentials and ask_node or get_token
-    local meaning, value = step(client, call, progress, math.min(progress.attempt_s, left_s))
-    local is_settled = settles(meaning, value)
-    if is_settled then remember(client, call.key, nil) end
-    if meaning == "result" then return value end
-
-    if meaning and progress.maybe_done and call.once then
-      if call.done_code and value.code == call.done_code then return true end
-      if not is_settled and not (call.key and is_purged(value)) then break end
-    end
-    if meaning and not is_settled and value.outcome_unknown then
-      remember(client, call.key, { name = progress.name })
-    end
-    if meaning then return nil, value end
-    left_s = progress.left_s()
+    if step(client, calls, progress, math.min(progress.attempt_s, left_s)) then return end
+    calls = sendable(client, calls, progress.credentials)
+    left_s = calls[1] and progress.left_s()
   end
-  if progress.maybe_done then remember(client, call.key, { name = progress.name }) end
-  return give_up(client, call, progress.reasons, progress.maybe_done)
+
+  for _, call in ipairs(calls) do
+    call.is_late = true
+    M.give_up(client, call)
+  end
+end
+
+---Returns the result of one call, or nil and an error. The call can be used again. A command
+---that `needs_key` gets one from sessions.lua.
+function M.ask(client, call, timeout_s)
+  local own = setmetatable({}, { __index = call })
+  local calls, deadline = { own }, client.host.now() + timeout_s
+  if call.needs_key then sessions.number(client, calls) end
+  M.settle(client, calls, timeout_s)
+  if call.needs_key then sessions.finish(client, calls, deadline) end
+  if own.problem then error(own.problem, 0) end
+  return own.result, own.err
 end
 
 return M

@@ -1,6 +1,7 @@
 -- The token of a client, which may come from a function of the program. `client.credentials` is
--- the current token as { header = its header line, name = the name in a token of the cluster }. All
--- calls that were rejected with the same credentials share one call of the function.
+-- the current token as { header = its header line, name = the name in a token of the cluster,
+-- owner = that name or else the line }. All calls that were rejected with the same credentials
+-- share one call of the function.
 local clock = require "moonclave_client.clock"
 local try = require "moonclave_client.try"
 
@@ -12,10 +13,11 @@ function M.credentials(token)
   if type(token) == "string" then
     token = token:gsub("^\239\187\191", ""):match "^%s*(.-)%s*$"
   end
-  if token == nil or token == "" then return { header = "" } end
+  if token == nil or token == "" then return { header = "", owner = "" } end
   if type(token) ~= "string" or token:find "[^!-~]" then return nil end
   local name = token:match "^mct1%.%a+%.([^.]+)"
-  return { header = "authorization: Bearer " .. token .. "\r\n", name = name }
+  local header = "authorization: Bearer " .. token .. "\r\n"
+  return { header = header, name = name, owner = name or header }
 end
 
 ---Returns other credentials than `rejected`. Returns nil after a short wait if another thread is

@@ -178,6 +178,7 @@ local function send_in_session(self, slot, arguments, seconds)
     slot.session = opened.session
   end
   local call = retry.call("command", self.module .. ".work", arguments)
+  call.is_work = true
   call.once = ("moonclave-session: %.0f\r\nmoonclave-sequence: %.0f\r\n"):format(
     slot.session,
     slot.sequence

@@ -54,7 +54,7 @@ local function server(answer)
     end,
   })
   assert(listener:bind("127.0.0.1", 0))
-  listener:listen(16, function()
+  listener:listen(128, function()
     local socket, request = uv.new_tcp(), ""
     sockets[#sockets + 1] = socket
     listener:accept(socket)
@@ -148,6 +148,30 @@ describe("the plain client #extra", function()
       assert.matches(
         WITH_INTEGERS[host] and "^9007199254740993$" or "arguments is 2^53 or more",
         lines[5]
+      )
+    end)
+  end)
+
+  cluster.it("sends lists, and keeps every result when some calls fail", function()
+    in_each_host(function(host)
+      local script = ("local name = 'list %s' "):format(host)
+        .. [[
+        local calls, sum = {}, 0
+        for i = 1, 300 do calls[i] = { "command", "add", name } end
+        for _, count in ipairs(assert(client:gather(calls))) do sum = sum + count end
+        say(sum, client:command("add", name), #assert(client:gather {}))
+        local results, err = client:gather {
+          { "query", "echo", false }, { "command", "nothing" }, { "query", "fail" }, { "query", "echo", print },
+          { "command", "add", name, key = "misplaced" }, { "query", "integer", "9007199254740993" },
+        }
+        say(results, err.code, err.results[1], err.results[2] == moonclave.null, err.results[3], err.errors[3].code)
+        say(err.errors[4].message, err.errors[5].code, err.errors[6] and err.errors[6].code)]]
+      local said = hosts.run(host, connected(addresses) .. script)
+      assert.equal(
+        "45150 301 0\nnil calls_failed false true nil command_failed\n"
+          .. "arguments is a function, which cannot be sent bad_request "
+          .. (host == "lua5.1" and "bad_response\n" or "nil\n"),
+        said
       )
     end)
   end)
@@ -280,6 +304,30 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
       end)
     end
   )
+
+  cluster.it("keeps a connection for each of 70 threads, in the hosts with its pool", function()
+    local function is_shown(host)
+      local waiting = {}
+      local node <close> = server(function(_, socket)
+        table.insert(waiting, socket)
+        for _ = 1, #waiting == 70 and 70 or 0 do
+          table.remove(waiting):try_write(response(200, "1"))
+        end
+      end)
+      hosts.run(host, connected({ node.url }, "timeout = 600") .. [[
+        for _ = 1, 2 do
+          local left = 70
+          for _ = 1, left do spawn(function() assert(client:query "get") left = left - 1 end) end
+          while left > 0 do client.host.sleep(0.01) end
+        end]])
+      return #node.connections == 70
+    end
+    in_each_host(function(host)
+      if host ~= "cqueues" and host ~= "neovim" and host ~= "nginx" then return end
+      -- On a stalled machine, a request is repeated on a new connection.
+      assert.is_true(is_shown(host) or is_shown(host) or is_shown(host), host)
+    end)
+  end)
 
   cluster.it(
     "lets other work continue while it waits, in the hosts that have threads",
