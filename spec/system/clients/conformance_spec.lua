@@ -24,11 +24,12 @@ local function key_required()
 end
 
 describe("every client library #extra", function()
-  local c, folder
+  local c, folder, released
   local serial = 0
 
   setup(function()
     folder = support.install()
+    released = support.unpack_release(folder, "1.2.0")
     local flags = {
       "--heartbeat-ms=50",
       "--election-timeout-ms=500",
@@ -429,6 +430,343 @@ describe("every client library #extra", function()
     local driver = t.start("command", "add", { name = t.name }, { idempotency_key = "k" })
     assert.equal(1, cluster.wait(driver.process))
     assert.matches("idempotency_key", driver:output())
+  end)
+
+  -- ---- lists of calls, and sessions ----
+
+  local LIST, OPENING = "/v1/command/$calls", "/v1/sessions?spare"
+
+  -- Returns a step of the verb `series` that adds to the scenario's count `times` times at once.
+  local function adding(t, step)
+    step.calls = { { "command", "add", { name = t.name, padding = step.padding } } }
+    return step
+  end
+
+  -- Asserts that the outcomes are the counts from `first` to `last`, in any order.
+  local function assert_counts(first, last, outcomes)
+    local expected, seen = {}, {}
+    for n = first, last do
+      expected[n] = 1
+    end
+    for _, n in ipairs(outcomes) do
+      seen[n] = (seen[n] or 0) + 1
+    end
+    assert.same(expected, seen)
+  end
+
+  local function count_of(t) return ask("query/count", { name = t.name }) end
+
+  local function session_of(request) return request.headers["moonclave-session"] end
+
+  -- A stalled machine may miss the short attempt to open a session. So this waits until the driver
+  -- has sent commands in one, and otherwise starts another driver. Its step 2 waits for the gate.
+  local function start_in_session(t, proxy, steps)
+    for _ = 1, 5 do
+      local first = { calls = { { "command", "add", { name = unique() } } }, rounds = 40 }
+      local driver = t.start("series", t.name, { first, table.unpack(steps) }, nil, proxy.url)
+      driver:await "outcomes"
+      local session = session_of(proxy.requests[#proxy.requests])
+      if session then return driver, session end
+    end
+    error "the client opens no session"
+  end
+
+  scenario("sends a list in few requests, and a wrong call fails no other #threads", function(t)
+    local proxy <close> = support.proxy(c)
+    local add, other, key =
+      { "command", "add", { name = t.name } }, { name = unique() }, unique()
+    ask("command/add", other)
+    local calls = {
+      add,
+      { "command", "misspelled", {} },
+      { "command", "reject", { code = "taken" } },
+      { "query", "count", other, { consistency = "stale" } },
+      { "command", "add", { name = unique() }, { key = key } },
+      { "query", "echo", { text = "]\n[0,200,1]\n" } },
+      add,
+    }
+    local driver = t.start("series", t.name, { { calls = calls, times = 50 } }, nil, proxy.url)
+    local outcomes, counts = driver:await "outcomes", {}
+    for i = 0, 49 do
+      table.move({ outcomes[7 * i + 1], outcomes[7 * i + 7] }, 1, 2, #counts + 1, counts)
+      assert.same(
+        { { code = "no_such_command" }, { code = "taken" }, 1, 1, calls[6][3] },
+        { table.unpack(outcomes, 7 * i + 2, 7 * i + 6) }
+      )
+    end
+    assert_counts(1, 100, counts)
+    assert.is_true(#proxy.requests < 35 and count_requests(proxy, '"stale"]') > 0)
+  end)
+
+  scenario("reports a malformed entry of a list at its position", function(t)
+    if t.client == "javascript" then return end -- It has no lists.
+    local add = { "command", "add", { name = t.name } }
+    local wrong = {
+      "add",
+      { "add", {} },
+      { "command", 7 },
+      { "command", "add", {}, "key" },
+      { "command", "add", {}, { key = "a\nb" } },
+      { "command", "add", {}, { consistency = "stale" } },
+      { "query", "count", {}, { consistency = "old" } },
+    }
+    local calls, expected = { add, table.unpack(wrong) }, { 1 }
+    for i = 1, #wrong do
+      expected[i + 1] = { code = "bad_request" }
+    end
+    assert.same(expected, t.start("series", t.name, { { calls = calls } }):await "outcomes")
+  end)
+
+  scenario(
+    "applies a list once although its requests are repeated and cut #threads",
+    function(t)
+      local faults = 0
+      local proxy <close> = support.proxy(c, function(request, forward)
+        local response = forward()
+        if not request.path:find(LIST, 1, true) then return response end
+        faults, response = faults + 1, forward()
+        local half = response.body:sub(1, #response.body // 2)
+        local responses = { { cut = half }, { status = 200, body = half }, false, response }
+        return responses[faults % 4 + 1]
+      end)
+      local steps = { adding(t, { times = 100, rounds = 3 }) }
+      assert_counts(1, 300, t.start("series", t.name, steps, nil, proxy.url):await "outcomes")
+      assert.is_true(faults >= 3)
+    end
+  )
+
+  scenario("keeps the results of a cut response, and the keys of the other calls", function(t)
+    local is_cut = false
+    local proxy <close> = support.proxy(c, function(request, forward)
+      if is_cut then return error_response(403, "forbidden") end
+      is_cut = request.path:find(LIST, 1, true)
+      return is_cut and { cut = forward().body:match "^.-\n.-\n.." } or forward()
+    end)
+    local driver = t.start("series", t.name, { adding(t, { times = 5 }) }, nil, proxy.url)
+    local counts, again = {}, {}
+    for _, one in ipairs(driver:await "outcomes") do
+      if type(one) == "table" then
+        assert.same({ "timeout", true }, { one.code, one.outcome_unknown })
+        table.insert(again, { "command", "add", { name = t.name }, { key = one.key } })
+      else
+        table.insert(counts, one)
+      end
+    end
+    assert.equal(3, #again)
+    assert_counts(
+      1,
+      5,
+      table.move(
+        t.start("series", t.name, { { calls = again } }):await "outcomes",
+        1,
+        3,
+        3,
+        counts
+      )
+    )
+  end)
+
+  -- These are the responses of a node of 1.2.0, to a user, to an anonymous caller, and of a proxy.
+  scenario("sends calls alone, with the same keys, if a node takes no lists", function(t)
+    for _, rejection in ipairs {
+      error_response(404, "no_such_command"),
+      error_response(403, "forbidden"),
+      error_response(401, "unauthorized"),
+      { status = 405, body = "<html>" },
+    } do
+      t.name = unique()
+      local proxy <close> = support.proxy(c, function(request, forward)
+        local response = forward() -- A proxy may have delivered another copy.
+        return request.path:find(LIST, 1, true) and rejection or response
+      end)
+      local steps = { adding(t, { times = 3, rounds = 2 }) }
+      assert_counts(1, 6, t.start("series", t.name, steps, nil, proxy.url):await "outcomes")
+      assert.equal(1, count_requests(proxy, LIST))
+    end
+  end)
+
+  scenario("sends smaller requests after one was too large", function(t)
+    local rejected = 0
+    local proxy <close> = support.proxy(c, function(request, forward)
+      if #request.body < 10000 then return forward() end
+      rejected = rejected + 1
+      return error_response(413, "too_large")
+    end)
+    local steps = { adding(t, { times = 8, rounds = 6, padding = ("x"):rep(2000) }) }
+    assert_counts(1, 48, t.start("series", t.name, steps, nil, proxy.url):await "outcomes")
+    assert.is_true(rejected == 1 or rejected == 2, rejected)
+  end)
+
+  scenario("gives up the rest of a list in an outage, but not after a slow query", function(t)
+    if t.client == "javascript" then return end
+    local keys = {}
+    local down <close> = support.proxy(c, function(request)
+      keys[request.body:match '"(%x+)"%]'] = true
+      return error_response(504, "timeout")
+    end)
+    local steps = { adding(t, { times = 1000 }) }
+    local outcomes = t.start("series", t.name, steps, { timeout = 0.5 }, down.url)
+      :await "outcomes"
+    assert.is_nil(next(keys, (next(keys))), "only the first part is sent")
+    for i = 129, 1000 do
+      assert.same({ code = "unavailable" }, outcomes[i])
+    end
+
+    local slow <close> = support.proxy(c, function(request, forward)
+      if request.path:find(LIST, 1, true) then return error_response(404, "no_such_command") end
+      return request.path:find "echo" and error_response(504, "timeout") or forward()
+    end)
+    local function is_shown(timeout)
+      local calls = { { "query", "echo", {} }, { "query", "count", { name = t.name } } }
+      local driver = t.start(
+        "series",
+        t.name,
+        { { calls = calls } },
+        { timeout = timeout },
+        slow.url
+      )
+      outcomes = driver:await "outcomes"
+      return outcomes[1].code == "timeout" and outcomes[2] == 0
+    end
+    assert.is_true(is_shown(0.5) or is_shown(4), json.encode(outcomes))
+  end)
+
+  scenario("uses up no memory for keys with the results that it has received", function(t)
+    -- The memory has space for fewer than a thousand of these keys.
+    local flags = { "--idempotency-bytes-max=1MiB" }
+    local small <close> =
+      cluster.started { app = "spec/system/clients/fsm.lua", nodes = 1, flags = flags }
+    local call = { "command", "echo", { text = ("x"):rep(1000) } }
+    local steps =
+      { { calls = { call }, rounds = 40 }, { calls = { call }, times = 50, rounds = 30 } }
+    local url = "http://127.0.0.1:" .. small.nodes.n1.http_port
+    local outcomes = t.start("series", t.name, steps, nil, url):await("outcomes", 2)
+    assert.same({ 1500, call[3] }, { #outcomes, outcomes[1500] })
+    local metrics = small:http("n1", "GET", "/metrics").body
+    assert.is_true(tonumber(metrics:match "\nmoonclave_session_bytes (%d+)") < 120000)
+  end)
+
+  scenario("settles a command of a session with its key, in any library #threads", function(t)
+    local is_lost = false
+    local proxy <close> = support.proxy(c, function(request, forward)
+      if not request.body:find(t.name .. '"', 1, true) then return forward() end
+      if is_lost then return error_response(403, "forbidden") end
+      is_lost = forward()
+      return false
+    end)
+    local later =
+      { calls = { { "command", "add", { name = unique() } } }, times = 20, rounds = 2 }
+    local driver, session = start_in_session(t, proxy, { adding(t, { gate = true }), later })
+    driver:open_gate()
+    local err = driver:await("outcomes", 2)[1]
+    assert.matches("^%$session%." .. session .. "%.%d+$", err.key)
+    assert.same({ "timeout", true }, { err.code, err.outcome_unknown })
+    assert_counts(1, 40, driver:await("outcomes", 3))
+
+    local direct <close> = support.proxy(c)
+    local function resend_from(client, installed, url)
+      local order =
+        { verb = "command", name = "add", args = { name = t.name }, addresses = { url } }
+      order.options = { key = err.key }
+      local other <close> = support.driver(client, installed, order)
+      assert.equal(1, other:await "result")
+    end
+    resend_from(
+      t.client == "python" and "lua" or t.client == "lua" and "javascript" or "python",
+      folder,
+      direct.url
+    )
+    assert.same(
+      { session },
+      { session_of(direct.requests[1]), direct.requests[1].headers["idempotency-key"] }
+    )
+    if released and support.is_package(t.client) then
+      resend_from(t.client, released, addresses()[1])
+    end
+  end)
+
+  scenario("continues with a key if its session has ended before the command", function(t)
+    local proxy <close> = support.proxy(c)
+    local driver, session =
+      start_in_session(t, proxy, { adding(t, { gate = true, times = 3 }) })
+    c:http(c:leader(), "DELETE", "/v1/sessions/" .. session)
+    driver:open_gate()
+    assert_counts(1, 3, driver:await("outcomes", 2))
+
+    -- A retry of the session's key arrives at the same new key, and so gets the same result.
+    local sequence = proxy.requests[#proxy.requests].body:match(
+      '"ended%.' .. session .. '%.(%d+)"'
+    ) or proxy.requests[#proxy.requests].headers["idempotency-key"]:match "%d+$"
+    local options = { key = ("$session.%s.%s"):format(session, sequence) }
+    assert.is_true(t.start("command", "add", { name = t.name }, options):await "result" <= 3)
+    assert.equal(3, count_of(t))
+  end)
+
+  scenario("does not repeat a command whose session has ended after a copy of it", function(t)
+    local proxy <close> = support.proxy(c, function(request, forward)
+      if request.body:find(t.name .. '"', 1, true) then
+        forward()
+        c:http(c:leader(), "DELETE", "/v1/sessions/" .. session_of(request))
+      end
+      return forward()
+    end)
+    local fields = { code = "session_expired", status = 409, unused = true, key = "k" }
+    local imitation = { calls = { { "command", "reject", fields } }, gate = true }
+    local driver, session = start_in_session(t, proxy, { imitation, adding(t, {}) })
+    driver:open_gate()
+    assert.equal("session_expired", driver:await("outcomes", 2)[1].code)
+    local err = driver:await("outcomes", 3)[1]
+    assert.same({ "sequence_too_old", true, 1 }, { err.code, err.outcome_unknown, count_of(t) })
+    assert.matches("^%$session%." .. session, err.key)
+    assert.equal(1, count_requests(proxy, "/command/reject"))
+  end)
+
+  scenario("goes on with keys if it cannot open a session, and does not insist", function(t)
+    local proxy <close> = support.proxy(
+      c,
+      function(request, forward)
+        return request.path:find(OPENING, 1, true) and error_response(400, "bad_request")
+          or forward()
+      end
+    )
+    local steps = { adding(t, { times = 40, rounds = 3 }) }
+    assert_counts(1, 120, t.start("series", t.name, steps, nil, proxy.url):await "outcomes")
+    assert.equal(1, count_requests(proxy, OPENING))
+  end)
+
+  scenario("leaves its session when its token gets another name", function(t)
+    local old, new = "mct1.write.shop.1.a", "mct1.write.other.2.b"
+    local proxy <close> = support.proxy(c, function(request, forward)
+      local is_expired = request.token == old and request.body:find(t.name .. '"', 1, true)
+      return is_expired and error_response(401, "unauthorized") or forward()
+    end)
+    t.order = { tokens = { old, new } }
+    local driver = start_in_session(t, proxy, { adding(t, { gate = true, rounds = 2 }) })
+    driver:open_gate()
+    assert.same({ 1, 2 }, driver:await("outcomes", 2))
+    for _, request in ipairs(proxy.requests) do
+      assert.is_nil(request.token == new and session_of(request) or nil)
+    end
+  end)
+
+  cluster.it("shares no session with a forked child, in Python and LuaJIT", function()
+    local t = { name = unique() }
+    local steps = { adding(t, { times = 40 }), adding(t, { fork = true }) }
+    local order = { verb = "series", name = t.name, args = steps, addresses = addresses() }
+    local driver <close> = support.driver("python", folder, order)
+    driver:join()
+    assert.same({ { 41 }, { 42 } }, { table.unpack(driver:events "outcomes", 2) })
+
+    if not hosts.has "luajit" then return end
+    local script = [[
+      local ffi = require "ffi"
+      ffi.cdef "int fork(void); int wait(int *);"
+      local client = require "moonclave_client".connect { addresses = { %q }, timeout = 60 }
+      local function add() return assert(client:command("add", { name = %q })) end
+      for _ = 1, 33 do add() end
+      if ffi.C.fork() > 0 then ffi.C.wait(nil) end
+      say(add())]]
+    assert.equal("34\n35\n", hosts.run("luajit", script:format(addresses()[1], unique())))
   end)
 
   -- ---- silent and slow nodes ----
@@ -1171,6 +1509,9 @@ describe("every client library #extra", function()
       assert.equal(0, code, text)
     end
     local file, address = folder .. "/backup", "--addr=" .. c:address "n1"
+    local proxy <close> = support.proxy(c)
+    local counter = { name = unique() }
+    local busy = start_in_session(t, proxy, { adding(counter, { gate = true, times = 3 }) })
     ask("command/add", args)
     t.together(function() operate("backup", file, address) end)
     ask("command/add", args)
@@ -1181,6 +1522,10 @@ describe("every client library #extra", function()
     local err = first:await "error"
     assert.same({ "cursor_invalid", 2 }, { err.code, #first:events "row" })
     assert.equal(2, t.start("feed", "events", args, { cursor = err.cursor }):await "row"[1])
+
+    -- The restore has also ended the session of a busy program, which notices nothing.
+    busy:open_gate()
+    assert_counts(1, 3, busy:await("outcomes", 2))
   end)
 
   scenario("loses and repeats nothing when its node, the leader, is killed", function(t)

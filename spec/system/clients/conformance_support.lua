@@ -3,6 +3,7 @@ local clients = require "support.clients.packages"
 local cluster = require "support.cluster"
 local hosts = require "system.clients.plain.hosts_support"
 local json = require "moonclave.json"
+local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
 local shim = require "support.faults.shim"
 local uv = require "luv"
@@ -24,6 +25,28 @@ function M.install()
   shell.must("cp spec/system/clients/driver.* spec/system/clients/types.mts '%s'", folder)
   return folder
 end
+
+---Puts the packages and drivers of a release into a folder within `installed`, and returns that
+---folder. Returns nil if git lacks the release's commit.
+function M.unpack_release(installed, version)
+  local folder = installed .. "/" .. version
+  for _, release in ipairs(releases.list()) do
+    if release.version == version and shell.run("git cat-file -e %s", release.commit) == 0 then
+      shell.must(
+        "mkdir -p '%s/node_modules' && git archive %s lua/moonclave_client src/clients"
+          .. " 'spec/system/clients/driver.*' | (cd '%s' && tar -x && mv spec/system/clients/* ."
+          .. " && mv src/clients/python . && mv src/clients/javascript node_modules/moonclave)",
+        folder,
+        release.commit,
+        folder
+      )
+      return folder
+    end
+  end
+end
+
+---Returns true for a client that does not run inside another program, such as nginx.
+function M.is_package(client) return PROGRAMS[client] ~= nil end
 
 local driver = {}
 driver.__index = driver
@@ -92,9 +115,9 @@ end
 
 ---Starts a proxy for the leader. `requests` lists its requests, each with `path`, `headers`,
 ---`token` and `body`. on_request(request, forward) returns the response, false to close the
----connection, or nil to stay silent; forward() returns the node's response. `checks` counts the
----requests for /readyz, which get the status `readiness`, or no response if that is false. Close
----the result.
+---connection, or nil to stay silent; forward() returns the node's response. The response
+---{ cut = TEXT } breaks off after that text. `checks` counts the requests for /readyz, which get
+---the status `readiness`, or no response if that is false. Close the result.
 function M.proxy(c, on_request)
   local listener, sockets, leader = uv.new_tcp(), {}, c:leader()
   local self = { requests = {}, connections = sockets, checks = 0, readiness = 200 }
@@ -106,7 +129,8 @@ function M.proxy(c, on_request)
       local format = "HTTP/1.1 %d X\r\ncontent-length: 2\r\n\r\n{}"
       return self.readiness and socket:write(format:format(self.readiness))
     end
-    local request = { path = head:match "^POST (%S+)", headers = {}, body = body }
+    local request =
+      { path = head:match "^POST (%S+)", headers = {}, body = body, chunked = true }
     request.token = head:match "Bearer (%S+)"
     for _, name in ipairs { "idempotency-key", "moonclave-session", "moonclave-sequence" } do
       request.headers[name] = head:match(name:gsub("%-", "%%-") .. ": (%S+)")
@@ -116,9 +140,18 @@ function M.proxy(c, on_request)
     local response = (on_request or forward)(request, forward)
     if response == false then return close(socket) end
     if not response or socket:is_closing() then return end
-    local location = response.location and "location: " .. response.location .. "\r\n" or ""
+    if response.cut then
+      local format = "HTTP/1.1 200 X\r\ntransfer-encoding: chunked\r\n\r\n%x\r\n%s\r\n"
+      return socket:write(
+        format:format(#response.cut, response.cut),
+        function() close(socket) end
+      )
+    end
+    -- If Tarantool could use a connection again, its libcurl would repeat a request by itself.
+    local headers = (head:lower():match "connection: close" and "connection: close\r\n" or "")
+      .. (response.location and "location: " .. response.location .. "\r\n" or "")
     local format = "HTTP/1.1 %d X\r\n%scontent-length: %d\r\n\r\n%s"
-    socket:write(format:format(response.status, location, #response.body, response.body))
+    socket:write(format:format(response.status, headers, #response.body, response.body))
   end
 
   assert(listener:bind("127.0.0.1", 0))

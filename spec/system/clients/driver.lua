@@ -52,6 +52,40 @@ function verbs.resend()
   end
 end
 
+local function failure(err)
+  return {
+    code = err.code,
+    key = err.outcome_unknown and err.key,
+    outcome_unknown = err.outcome_unknown,
+  }
+end
+
+local function add_outcomes(outcomes, calls)
+  if #calls == 1 then
+    local call = calls[1]
+    local result, err = client[call[1]](client, call[2], call[3], call[4] or options)
+    return table.insert(outcomes, result or failure(err))
+  end
+  local results, err = client:gather(calls, options)
+  for i = 1, #calls do
+    table.insert(outcomes, results and results[i] or err.results[i] or failure(err.errors[i]))
+  end
+end
+
+function verbs.series()
+  for _, step in ipairs(args) do
+    if step.gate then await_gate() end
+    local calls, outcomes = {}, {}
+    for i = 0, #step.calls * (step.times or 1) - 1 do
+      calls[i + 1] = step.calls[i % #step.calls + 1]
+    end
+    for _ = 1, step.rounds or 1 do
+      add_outcomes(outcomes, calls)
+    end
+    say("outcomes", outcomes)
+  end
+end
+
 verbs["return"] = function()
   say("result", must(client:query(name, must(client:query(name, args)))))
 end

@@ -70,6 +70,26 @@ def action(given, call):
     return "x" * given["size"] if "size" in given else call.attempt
 
 
+def failure(error):
+    fields = {"code": error.code, "key": error.key, "outcome_unknown": error.outcome_unknown}
+    return {name: value for name, value in fields.items() if value}
+
+
+def outcomes_of(calls):
+    try:
+        if len(calls) > 1:
+            return client.gather(calls, **options)
+        kind, called, given, *more = calls[0]
+        return [getattr(client, kind)(called, given, **options, **dict(*more))]
+    except moonclave.GatherError as error:
+        assert len(error.results) + len(error.errors) == len(calls)
+        assert error.outcome_unknown == any(one.outcome_unknown for one in error.errors.values())
+        failures = {position: failure(one) for position, one in error.errors.items()}
+        return [failures.get(position) or error.results[position] for position in range(len(calls))]
+    except moonclave.MoonclaveError as error:
+        return [failure(error)]
+
+
 client = moonclave.connect(
     order["addresses"], timeout=60, token=token if "tokens" in order else None,
     ca_file=order.get("ca_file"),
@@ -93,6 +113,14 @@ try:
             except moonclave.MoonclaveError as error:
                 options["key"] = error.key or options["key"]
                 say("outcome", error.code + "?" * error.outcome_unknown)
+    elif verb == "series":
+        for step in args:
+            if "gate" in step:
+                await_gate()
+            if "fork" in step and os.fork():
+                os.wait()
+            lists = [step["calls"] * step.get("times", 1)] * step.get("rounds", 1)
+            say("outcomes", [outcome for calls in lists for outcome in outcomes_of(calls)])
     elif verb == "return":
         say("result", client.query(name, client.query(name, args)))
     elif verb == "values":

@@ -37,6 +37,8 @@ function fsm.commands.add(state, args, ctx)
   return state.counts[args.name]
 end
 
+function fsm.commands.echo(_, args) return args end
+
 function fsm.commands.reject(_, fields) error(fields) end
 
 function fsm.queries.count(state, args) return state.counts[args.name] or 0 end
