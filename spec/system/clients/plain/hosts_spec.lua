@@ -161,10 +161,12 @@ describe("the plain client #extra", function()
         for _, count in ipairs(assert(client:gather(calls))) do sum = sum + count end
         say(sum, client:command("add", name), #assert(client:gather {}))
         local results, err = client:gather {
-          { "query", "echo", false }, { "command", "nothing" }, { "query", "fail" }, { "query", "echo", print },
-          { "command", "add", name, key = "misplaced" }, { "query", "integer", "9007199254740993" },
+          { "query", "echo", false }, { "command", "nothing" }, { "query", "fail" },
+          { "query", "echo", print }, { "command", "add", name, key = "misplaced" },
+          { "query", "integer", "9007199254740993" },
         }
-        say(results, err.code, err.results[1], err.results[2] == moonclave.null, err.results[3], err.errors[3].code)
+        say(results, err.code, err.results[1], err.results[2] == moonclave.null,
+          err.results[3], err.errors[3].code)
         say(err.errors[4].message, err.errors[5].code, err.errors[6] and err.errors[6].code)]]
       local said = hosts.run(host, connected(addresses) .. script)
       assert.equal(
