@@ -8,6 +8,7 @@ local M = {}
 local CALLS = 10 -- of each query
 local NEAR_MISSES =
   { " OR 1 = 1", " + 1", " COLLATE ignore_case", " AND 0", " LIMIT 1 OFFSET 1" }
+local SOME_VALUES = { boolean = true, integer = 1, number = 0.5, string = "cy" }
 local SAME_ENDS = { "", "", " LIMIT 1", " /* OR 1 */" }
 
 local function chance(percent) return math.random(100) <= percent end
@@ -33,32 +34,37 @@ local function conditions_of(source)
   local conditions, has_user, has_key = {}, false, true
   for position, column in ipairs(source.columns) do
     local is_in_key = source.options:match("key = (%b{})"):find(column.name)
-    if chance(is_in_key and 5 or 90) then
+    if chance(is_in_key and 2 or 94) then
       has_key = has_key and not is_in_key
     else
-      local type = chance(10) and pick { "integer", "number", "string" } or column.type
-      local is_user = not has_user and type == "string" and chance(50)
+      local is_user = not has_user and chance(column.type == "string" and 50 or 2)
       has_user = has_user or is_user
       table.insert(conditions, math.random(#conditions + 1), {
         position = position,
         parameter = is_user and "user" or "p" .. position,
-        type = type,
+        type = chance(30) and column.type or "any",
       })
     end
   end
   return conditions, has_key
 end
 
--- Returns a value of the condition's type, which is usually the one that the row has.
+-- Returns a value for the condition. It is usually the row's, with the column's type.
 local function value_for(condition, source, row)
   local value = row[condition.position]
   if chance(10) then
     value = (source.rows[math.random(source.count + 1)] or {})[condition.position]
   end
-  if value == nil or condition.type == "boolean" then return value end
-  if condition.type == "string" then return tostring(value) end
-  local number = tonumber(value) or 7
-  return condition.type == "integer" and math.floor(number) or number + 0.0
+  if value == nil and chance(20) then return nil end
+  if value == nil then value = SOME_VALUES[source.columns[condition.position].type] end
+  if condition.parameter == "user" then return value ~= "" and tostring(value) or nil end
+  if condition.type ~= "any" or chance(92) then return value end
+  return pick {
+    tostring(value),
+    tostring(value),
+    tonumber(value) or 7,
+    (tonumber(value) or 7) + 0.0,
+  }
 end
 
 local function add_query(tables, name, queries, calls)
@@ -68,7 +74,7 @@ local function add_query(tables, name, queries, calls)
   local parts, types = {}, {}
   for i, condition in ipairs(conditions) do
     local column = spell(source.columns[condition.position].name)
-    local operator = chance(95) and pick { " = ", "=", " == " } or pick { " >= ", " <> " }
+    local operator = chance(98) and pick { " = ", "=", " == " } or pick { " >= ", " <> " }
     is_one_row = is_one_row and not operator:find ">"
     parts[i] = column .. operator .. ":" .. condition.parameter
     if condition.parameter ~= "user" then
@@ -76,7 +82,7 @@ local function add_query(tables, name, queries, calls)
     end
   end
   local where = parts[1] and table.concat(parts, pick { " AND ", "\nand " }) or "1"
-  local ending = pick(chance(15) and NEAR_MISSES or SAME_ENDS)
+  local ending = pick(chance(10) and NEAR_MISSES or SAME_ENDS)
   if ending:find "LIMIT" and not is_one_row then ending = "" end -- It could keep any row.
   local sql = ("SELECT %s FROM %s WHERE %s%s"):format(list, spell(source.name), where, ending)
   local declare =
@@ -84,7 +90,7 @@ local function add_query(tables, name, queries, calls)
   table.insert(queries, declare:format(name, sql, name, table.concat(types, ", ")))
 
   for _ = 1, CALLS do
-    local row, values = source.rows[math.random(source.count + 1)] or { "cy", 1, 1 }, {}
+    local row, values = source.rows[math.random(source.count + 1)] or {}, {}
     for _, condition in ipairs(conditions) do
       values[condition.parameter] = value_for(condition, source, row)
     end
