@@ -63,8 +63,12 @@ describe("repair salvage without an index of the keys", function()
   end
   -- Do not search for the row 10, of which the read record has a copy.
   local function page_with(name, n)
-    local at = cluster.read_file(data .. "/tables.db"):find(("<%s %d>"):format(name, n))
-    return at // pages.BYTES + 1
+    local bytes = cluster.read_file(data .. "/tables.db")
+    for at in bytes:gmatch(("()<%s %d>"):format(name, n)) do
+      -- The fill's read record has copies of rows on overflow pages, which begin with a zero.
+      local before = at // pages.BYTES
+      if bytes:byte(before * pages.BYTES + 1) ~= 0 then return before + 1 end
+    end
   end
   -- Fills a page with zeros, and returns the number of rows that it had.
   local function damage(number, folder)
