@@ -446,6 +446,8 @@ static bool is_loaded(const struct overlay *overlay, const struct row_read *read
 static void find_ceiling(struct overlay *overlay, struct row_read read)
 {
     if (overlay->schemas.size > 0) return; /* Ceilings are for the tables of one schema. */
+    /* `repair salvage` learns from the lookups whether a command has needed a lost row. */
+    if (!overlay->file.has_writer) return;
     struct row_page page = {.size = 1};
     read.page = &page;
     read.low = &overlay->table_low;
