@@ -704,7 +704,7 @@ describe("every client library #extra", function()
 
   scenario("does not repeat a command whose session has ended after a copy of it", function(t)
     local proxy <close> = support.proxy(c, function(request, forward)
-      if request.body:find(t.name .. '"', 1, true) then
+      if session_of(request) and request.body:find(t.name .. '"', 1, true) then
         forward()
         c:http(c:leader(), "DELETE", "/v1/sessions/" .. session_of(request))
       end
