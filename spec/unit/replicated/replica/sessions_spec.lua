@@ -764,6 +764,42 @@ describe("a byte limit", function()
 end)
 
 describe("a session's window", function()
+  it(
+    "has the replies that a model has, when sequences are skipped and the window changes",
+    function()
+      for seed = 1, 30 do
+        math.randomseed(seed)
+        local window, floor, highest, kept = 8, 0, 0, {}
+        local s = machine { session_window = window }
+        try_open(s, 3)
+        for _ = 1, 100 do
+          if math.random(10) == 1 then
+            window = math.random(12)
+            s:configure { session_window = window }
+          end
+          local sequence =
+            math.max(highest + math.random(-8, math.random(4) == 1 and 20 or 3), 1)
+          local outcome = kept[sequence] and "ok again"
+            or sequence <= floor and "sequence_too_old"
+          assert.equal(outcome or "ok", command_code(s, 3, sequence), seed)
+          if not outcome then
+            kept[sequence], highest = true, math.max(highest, sequence)
+            floor = math.max(floor, highest - window)
+          end
+          local bytes = SESSION
+          for number in pairs(kept) do
+            if number > floor then
+              bytes = bytes + REPLY + 1
+            else
+              kept[number] = nil
+            end
+          end
+          assert.equal(bytes, s:figures().bytes, seed)
+        end
+      end
+    end
+  )
+
   it("does not accept sequences that its client has acknowledged", function()
     local s = machine { session_window = 8 }
     try_open(s, 3)

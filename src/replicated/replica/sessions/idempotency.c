@@ -175,7 +175,7 @@ static void close_newest(struct idempotency_keys *keys)
 
 void idempotency_init(struct idempotency_keys *keys, struct state *tree, struct state_table *blocks)
 {
-    *keys = (struct idempotency_keys){.tree = tree, .blocks = blocks};
+    *keys = (struct idempotency_keys){.tree = tree, .blocks = blocks, .oldest_ms = 0 - AGE_MASK};
 }
 
 void idempotency_deinit(struct idempotency_keys *keys)
@@ -298,12 +298,23 @@ bool idempotency_full(const struct idempotency_keys *keys, const struct settings
            idempotency_reach_ms(keys) < keys->min_ms;
 }
 
+/* Returns the age at which keys are forgotten now. */
+static uint64_t due_age_ms(const struct idempotency_keys *keys, const struct settings *settings)
+{
+    const bool is_full = idempotency_bytes(keys) >= settings->idempotency_bytes_max;
+    return is_full || settings->idempotency_max_ms < keys->min_ms ? keys->min_ms
+                                                                  : settings->idempotency_max_ms;
+}
+
+static bool may_be_overdue(const struct idempotency_keys *keys, const struct settings *settings)
+{
+    return !is_empty(keys) && keys->age_ms - keys->oldest_ms >= due_age_ms(keys, settings);
+}
+
 bool idempotency_overdue(const struct idempotency_keys *keys, const struct settings *settings)
 {
-    uint64_t age_ms = idempotency_reach_ms(keys);
-    if (is_empty(keys) || age_ms < keys->min_ms) return false;
-    return age_ms >= settings->idempotency_max_ms ||
-           idempotency_bytes(keys) >= settings->idempotency_bytes_max;
+    return may_be_overdue(keys, settings) &&
+           idempotency_reach_ms(keys) >= due_age_ms(keys, settings);
 }
 
 /* The young keys are counted last, because that takes some microseconds. */
@@ -337,9 +348,11 @@ static size_t forget_oldest(struct idempotency_keys *keys)
 
 static void forget_slice(struct idempotency_keys *keys, const struct settings *settings)
 {
+    if (!may_be_overdue(keys, settings)) return;
     size_t bytes = 0;
     while (bytes < KEYS_SLICE_BYTES && idempotency_overdue(keys, settings))
         bytes += forget_oldest(keys);
+    keys->oldest_ms = keys->age_ms - idempotency_reach_ms(keys);
 }
 
 void idempotency_advance(struct idempotency_keys *keys, const struct settings *settings,

@@ -81,6 +81,7 @@ struct idempotency_keys {
     uint64_t indexed;
     /* the keys before this mark are known to be older than the minimum; it only saves searches */
     struct key_mark aged;
+    uint64_t oldest_ms; /* no key was stored at an earlier age_ms; this too only saves searches */
 };
 
 /* Initializes an empty queue. `blocks` must be an empty table in `tree`. */

@@ -177,7 +177,7 @@ static void touch(struct sessions *sessions, struct session *session)
 }
 
 /* Finds and renews the entry's session. If its owner has no such session, writes the rejection and
- * returns null. */
+ * returns null. The client libraries tell it from an app's rejection by the start of its text. */
 static struct session *use(struct sessions *sessions, const struct raft_entry *entry,
                            enum error_code *code, struct buffer *reply)
 {
@@ -283,21 +283,38 @@ static void close_session(struct sessions *sessions, struct session *session)
     sessions->free = slot;
 }
 
-/* Drops the replies up to `floor`. A transaction must be open. */
+static void release_bytes(struct sessions *sessions, struct session *session, size_t bytes)
+{
+    session->bytes -= bytes;
+    shares_remove(&sessions->bytes, session->owner, bytes);
+}
+
+/* Drops the replies up to `floor`. A transaction must be open.
+ *
+ * The client libraries skip a window of sequences before each request. So its first command drops
+ * all replies, and the others none. */
 static void raise_floor(struct sessions *sessions, struct session *session, uint64_t floor)
 {
     if (floor <= session->floor) return;
-    size_t freed = bytes_below(session, floor);
-    session->bytes -= freed;
-    shares_remove(&sessions->bytes, session->owner, freed);
     session->floor = floor;
     put(sessions, session->table, state_key_text("floor"), state_integer((int64_t)floor));
+
+    if (floor >= session->highest) {
+        release_bytes(sessions, session, session->bytes - SESSION_COST);
+        session->replies = state_build(true);
+        put(sessions, session->table, state_key_text("replies"), state_of_table(session->replies));
+        session->lowest = UINT64_MAX;
+    }
+    if (floor < session->lowest) return;
+
     struct state_key last = state_key_integer((int64_t)floor), key;
     struct state_cursor cursor;
     struct state_value value;
     state_scan(&cursor, session->replies, &(struct state_range){.to = &last});
-    while (state_scan_next(&cursor, &key, &value))
+    while (state_scan_next(&cursor, &key, &value)) {
+        release_bytes(sessions, session, REPLY_COST + value.string.size - KEPT_HEAD);
         put(sessions, session->replies, key, state_nil());
+    }
 }
 
 /* ---- ending sessions ---- */
@@ -628,14 +645,19 @@ static void keep_in_session(struct sessions *sessions, const struct settings *se
 {
     struct session *session = find(sessions, entry->session);
     assert(session != NULL && entry->sequence > session->floor);
+    const uint64_t highest =
+        entry->sequence > session->highest ? entry->sequence : session->highest;
+    if (highest > settings->session_window)
+        raise_floor(sessions, session, highest - settings->session_window);
+    session->highest = highest;
+    if (entry->sequence <= session->floor) return; /* The window has been made smaller. */
+
     put(sessions, session->replies, state_key_integer((int64_t)entry->sequence),
         state_string(bytes));
     size_t cost = REPLY_COST + bytes.size - KEPT_HEAD;
     session->bytes += cost;
     shares_add(&sessions->bytes, session->owner, cost);
-    if (entry->sequence > session->highest) session->highest = entry->sequence;
-    if (session->highest > settings->session_window)
-        raise_floor(sessions, session, session->highest - settings->session_window);
+    if (entry->sequence < session->lowest) session->lowest = entry->sequence;
 }
 
 void sessions_keep(struct sessions *sessions, const struct settings *settings,

@@ -60,6 +60,7 @@ struct session {
     uint64_t rank;    /* orders the sessions with the same active_ms */
     uint64_t floor;   /* sequences up to this one are forgotten and never run */
     uint64_t highest; /* the highest sequence run; at least `floor` */
+    uint64_t lowest;  /* no kept reply has a lower sequence; this only saves searches */
     size_t bytes;
     struct state_table *table, *replies;
     uint32_t previous, next; /* slot + 1, ordered by last use; `next` also links free slots */
