@@ -2,7 +2,7 @@
 local shell = require "support.shell"
 
 describe("the fuzzing corpus", function()
-  for _, target in ipairs { "http", "public", "rpc", "frames", "hello", "cells" } do
+  for _, target in ipairs { "http", "calls", "public", "rpc", "frames", "hello", "cells" } do
     it("of " .. target .. " replays without a crash or a failed assertion", function()
       local folder <close> = shell.folder()
       shell.must("lua5.4 spec/search/fuzz/corpus.lua unpack %s '%s'", target, folder.path)
@@ -16,7 +16,7 @@ describe("the fuzzing corpus", function()
       local inputs, proposals = text:match "(%d+) inputs, (%d+) proposals"
       assert.is_true(tonumber(inputs) > 50, text)
       -- inputs reach the log
-      local has_requests = target == "http" or target == "public" or target == "rpc"
+      local has_requests = target ~= "frames" and target ~= "hello" and target ~= "cells"
       assert.equal(has_requests, tonumber(proposals) > 10, text)
       if target ~= "public" then return end
       for _, kind in ipairs { "served", "signed in", "cross%-origin", "forwarded" } do

@@ -222,6 +222,38 @@ static size_t occurrences(struct slice bytes, const char *text)
     return count;
 }
 
+/* If the node takes the request, each of its lines has one outcome. */
+static void check_outcomes(struct slice sent, struct slice answers)
+{
+    if (occurrences(answers, "HTTP/1.1 200 OK\r\n") == 0) return;
+    const uint8_t *body = (const uint8_t *)memmem(sent.data, sent.size, "\r\n\r\n", 4) + 4;
+    size_t position = 0;
+    for (struct slice rest = slice_from(sent, (size_t)(body - sent.data)); rest.size > 0;
+         position++) {
+        char start[32];
+        snprintf(start, sizeof start, "\n[%zu,", position);
+        assert(occurrences(answers, start) == 1);
+        slice_split(&rest, '\n');
+    }
+    assert(occurrences(answers, "\n[") == position);
+}
+
+/* The bytes are the body of a request with many calls. */
+static void fuzz_calls(uint8_t how, struct slice bytes)
+{
+    struct buffer request = {0}, sent = {0};
+    buffer_append_format(&request,
+                         "POST /v1/command/$calls HTTP/1.1\r\nhost: a\r\nmoonclave-session: 1\r\n"
+                         "content-length: %zu\r\n\r\n",
+                         bytes.size);
+    write_requests(how, buffer_slice(&request), &sent);
+    buffer_append_slice(&sent, bytes);
+    visit(&http_port, how, !(how & WITH_TOKEN), NULL, buffer_slice(&sent),
+          (how & HANG_UP) == HANG_UP ? NULL : check_outcomes);
+    buffer_deinit(&request);
+    buffer_deinit(&sent);
+}
+
 #define ALLOWS "\r\naccess-control-allow-origin: "
 
 /* The headers that begin with x- are those of app/api.lua. */
@@ -404,7 +436,8 @@ int main(int count, char **words)
         const char *name;
         void (*run)(uint8_t how, struct slice bytes);
     } targets[] = {{"http", fuzz_http},     {"public", fuzz_public}, {"rpc", fuzz_rpc},
-                   {"frames", fuzz_frames}, {"hello", fuzz_hello},   {"cells", fuzz_cells}};
+                   {"frames", fuzz_frames}, {"hello", fuzz_hello},   {"cells", fuzz_cells},
+                   {"calls", fuzz_calls}};
     if (count == 2 && strcmp(words[1], "worker") == 0) {
         worker_run();
         return EXIT_USAGE;
@@ -413,7 +446,7 @@ int main(int count, char **words)
         if (strcmp(words[1], targets[i].name) == 0) target = targets[i].run;
     }
     if (target == NULL)
-        return fputs("usage: fuzz http|public|rpc|frames|hello|cells FOLDER [ARGUMENT ...]\n",
+        return fputs("usage: fuzz http|calls|public|rpc|frames|hello|cells FOLDER [ARGUMENT ...]\n",
                      stderr),
                EXIT_USAGE;
     argument_count = count - 2;
