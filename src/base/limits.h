@@ -55,11 +55,11 @@
     /** A query that exceeds the limit fails. */ \
     X(QUERY_STEPS,      "query_steps",      REQUEST, COUNT, "the Lua instructions of one query", "Do the work in several calls" OR_RAISE(query_steps_max), "query_steps_max") \
     /** At the limit, idle sessions are evicted, as for `sessions`. */ \
-    X(SESSION_REPLIES,  "session_replies",  CLUSTER, BYTES, "the replies kept in sessions", "Close unused sessions" OR_RAISE(session_bytes_max), "session_bytes_max") \
+    X(SESSION_REPLIES,  "session_replies",  CLUSTER, BYTES, "the replies kept in recently used sessions", "Close unused sessions" OR_RAISE(session_bytes_max), "session_bytes_max") \
     /** At the limit, idle [sessions](http.md#sessions) are evicted. If none is idle, the request
      * gets 429 `overloaded`. A token that has filled its share evicts idle sessions, but not those
      * of a client that holds less. */ \
-    X(SESSIONS,         "sessions",         CLUSTER, COUNT, "open sessions", "Close unused sessions" OR_RAISE(sessions_max), "sessions_max") \
+    X(SESSIONS,         "sessions",         CLUSTER, COUNT, "recently used sessions", "Close unused sessions" OR_RAISE(sessions_max), "sessions_max") \
     /** When [the state is full](failures.md), commands that add to it get 507 `state_full`. */ \
     X(STATE,            "state",            CLUSTER, BYTES, "the app's state", "Delete what is not needed" OR_RAISE(state_bytes_max), "state_bytes_max") \
     /** At the limit, new commands wait or get 429 `overloaded`. */ \

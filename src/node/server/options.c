@@ -175,25 +175,39 @@ enum error_code options_read_headers(const struct http_request *http, struct req
     return code == ERROR_OK ? set_once(request, key.size > 0, key, error) : code;
 }
 
-enum error_code options_read_calls(const struct http_request *http, struct request *shared,
+enum error_code options_check_key(const struct outline *outline, const struct request *request,
+                                  struct error *error)
+{
+    struct slice name;
+    if (request->kind != REQUEST_COMMAND || request->session != 0 ||
+        !call_name(request->body, &name) || !outline_requires_key(outline, name))
+        return ERROR_OK;
+    return error_set(error, ERROR_BAD_REQUEST,
+                     "this command needs the header Idempotency-Key: send a new random text, such "
+                     "as a UUID, and the "
+                     "same one in each retry");
+}
+
+enum error_code options_read_calls(const struct http_request *http, struct calls_options *shared,
                                    struct error *error)
 {
-    struct slice key;
-    enum error_code code = options_read_query(http->query, shared, NULL, error);
-    if (code == ERROR_OK) code = read_header(http, "moonclave-session", &shared->session, error);
-    if (code == ERROR_OK) code = read_header(http, "moonclave-sequence", &shared->sequence, error);
-    if (code == ERROR_OK) code = http_idempotency_key(http, &key, error);
-    if (code != ERROR_OK || (key.size == 0 && shared->sequence == 0)) return code;
-    return error_set(error, ERROR_BAD_REQUEST,
-                     "each command has its own key or sequence number: put it into its line");
+    struct request *request = &shared->request;
+    enum error_code code = options_read_query(http->query, request, NULL, error);
+    if (code == ERROR_OK) code = read_header(http, "moonclave-session", &request->session, error);
+    if (code == ERROR_OK) code = read_header(http, "moonclave-sequence", &request->sequence, error);
+    if (code == ERROR_OK) code = http_idempotency_key(http, &shared->key, error);
+    if (code != ERROR_OK || request->sequence == 0) return code;
+    return error_set(error, ERROR_BAD_REQUEST, "put each command's sequence number into its line");
 }
 
 /* The line's array has a head of one byte, and begins with the kind. Replacing both by another head
  * leaves [name, arguments]. */
-enum error_code options_read_call(struct slice line, struct request *request, struct buffer *body,
-                                  struct error *error)
+enum error_code options_read_call(struct slice line, size_t position,
+                                  const struct calls_options *shared, struct request *request,
+                                  struct buffer *body, struct error *error)
 {
     struct error why;
+    *request = shared->request;
     buffer_clear(body);
     if (json_to_call(line, body, &why) != ERROR_OK)
         return error_set(error, why.code, "the call, read as JSON: %.400s", why.text);
@@ -221,13 +235,17 @@ enum error_code options_read_call(struct slice line, struct request *request, st
                          NAME_MAX_BYTES);
 
     request->kind = is_query ? REQUEST_QUERY : REQUEST_COMMAND;
-    if (is_numbered)
-        request->sequence = (uint64_t)last.integer;
-    else
-        request->session = 0;
-    const enum error_code code = !is_query ? set_once(request, is_text, last.string, error)
-                                 : is_text ? set_consistency(request, last.string, error)
-                                           : ERROR_OK;
+    if (is_numbered) request->sequence = (uint64_t)last.integer;
+    if (is_query || is_text) request->session = 0;
+
+    enum error_code code = ERROR_OK;
+    if (is_query && is_text)
+        code = set_consistency(request, last.string, error);
+    else if (!is_query && (is_text || is_numbered || shared->key.size == 0))
+        code = set_once(request, is_text, last.string, error);
+    else if (!is_query)
+        code = request_key(request, shared->key, position, error);
+
     memmove(body->data + 1, call.data, call.size);
     body->data[0] = EMPTY_ARRAY + 2;
     body->size = 1 + call.size;

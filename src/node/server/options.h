@@ -21,12 +21,26 @@ enum error_code options_read_query(struct slice query, struct request *request,
 enum error_code options_read_headers(const struct http_request *http, struct request *request,
                                      struct error *error);
 
-/* Reads the URL's options and the session of a request with many calls. */
-enum error_code options_read_calls(const struct http_request *http, struct request *shared,
-                                   struct error *error);
-/* Reads one of its lines into a copy of `shared`. Replaces `body` with [name, arguments]. */
-enum error_code options_read_call(struct slice line, struct request *request, struct buffer *body,
+struct outline;
+
+/* Rejects a command without a key or a session if api.require_key covers it. worker/load.lua does
+ * the same for routes. */
+enum error_code options_check_key(const struct outline *outline, const struct request *request,
                                   struct error *error);
+
+/* What the calls of one request share. */
+struct calls_options {
+    struct request request; /* their client, their session and the URL's options */
+    struct slice key;       /* for the commands that have neither a key nor a sequence number */
+};
+
+/* Completes `shared` from the head of the request. */
+enum error_code options_read_calls(const struct http_request *http, struct calls_options *shared,
+                                   struct error *error);
+/* Reads one line of its body into *request. Replaces `body` with [name, arguments]. */
+enum error_code options_read_call(struct slice line, size_t position,
+                                  const struct calls_options *shared, struct request *request,
+                                  struct buffer *body, struct error *error);
 
 /* The options of a live query. Initially zero. */
 struct live_options {

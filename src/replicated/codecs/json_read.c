@@ -25,6 +25,7 @@ struct reading {
     bool plain; /* No object is a tag. */
     bool nan;   /* The tag for NaN is accepted. */
     bool is_unlimited;  /* JSON_CONTAINERS_MAX does not apply. */
+    bool is_wrapped;    /* The outermost array does not count towards the depth. */
     bool *rounded;      /* If this is not null, integers may lose digits. */
     unsigned depth_max; /* 0 stands for VALUE_DEPTH_MAX. */
 };
@@ -282,7 +283,7 @@ static bool write_binary_key(struct reader *reader, const struct json_token *tok
 
 static bool begin_container(struct reader *reader, const struct json_token *token)
 {
-    if (reader->depth == reader->how.depth_max)
+    if (reader->depth == reader->how.depth_max + reader->how.is_wrapped)
         return reject_limit(reader, token->offset, "nested too deep", (int)reader->how.depth_max);
     if (++reader->containers > JSON_CONTAINERS_MAX && !reader->how.is_unlimited)
         return reject_limit(reader, token->offset, "too many arrays and objects",
@@ -423,7 +424,7 @@ static enum error_code read_json(struct slice json, struct reading how, struct b
     static const char byte_order_mark[] = "\xef\xbb\xbf";
     slice_take_prefix(&json, byte_order_mark);
     if (how.depth_max == 0) how.depth_max = VALUE_DEPTH_MAX;
-    assert(how.depth_max <= VALUE_DEPTH_MAX + 1);
+    assert(how.depth_max <= VALUE_DEPTH_MAX);
     struct container open[VALUE_DEPTH_MAX + 1];
     struct reader reader = {.text = json, .how = how, .out = out, .error = error, .open = open};
     const size_t size_before = out->size;
@@ -450,8 +451,7 @@ enum error_code json_to_arguments(struct slice json, struct buffer *out, struct 
 
 enum error_code json_to_call(struct slice json, struct buffer *out, struct error *error)
 {
-    const struct reading how = {.nulls = true, .depth_max = VALUE_DEPTH_MAX + 1};
-    return read_json(json, how, out, error);
+    return read_json(json, (struct reading){.nulls = true, .is_wrapped = true}, out, error);
 }
 
 enum error_code json_to_data(struct slice json, struct buffer *out, struct error *error)

@@ -95,6 +95,7 @@ end
 api.routes["GET /healthz"] = { access = "public", handler = function() return 200, "the app's" end }
 return api]]
 
+local GATHER = "POST /v1/command/$calls"
 local c, public_port
 
 local function token(caller)
@@ -110,7 +111,8 @@ local function http(caller, request, headers, body, port)
     headers.authorization = token(caller) and "Bearer " .. token(caller)
   end
   local client = cluster.client(port or c.nodes.n1.http_port)
-  local answer = assert(client:request(method, path, body, { headers = headers }))
+  local answer =
+    assert(client:request(method, path, body, { headers = headers, chunked = true }))
   client:close()
   return answer
 end
@@ -150,6 +152,16 @@ ADMITS["HTTP with api.token_header"] = function(caller, request, _, port)
   return ADMITS.HTTP(caller, request, { ["x-token"] = token(caller) }, port)
 end
 
+-- Makes the call as one of many. Only a token may do that, and others then send it alone.
+ADMITS["HTTP with many calls"] = function(caller, request, headers, port)
+  local line = ('["%s","%s",{}]'):format(request:match "/v1/(%a+)/(.*)")
+  local answer = http(caller, GATHER, headers, line, port)
+  assert.equal(token(caller) and 200 or 403, answer.status, answer.body)
+  if not token(caller) then return ADMITS.HTTP(caller, request, headers, port) end
+  if answer.body:find "^%[0,200," then return true end
+  assert.matches("^%[0,403,", answer.body)
+end
+
 function ADMITS.RPC(caller, method)
   local code = rpc(caller, method)
   if not code then return true end
@@ -183,6 +195,10 @@ local ENTRY_POINTS = { -- @ stands for the rule
   { "HTTP with api.token_header", READS, "GET /v1/query/get_@" },
   { "HTTP with api.token_header", READS, "GET /@/1" },
   { "HTTP with api.token_header", WRITES, "POST /@/1" },
+  { "HTTP with many calls", WRITES, "POST /v1/command/set_@" },
+  { "HTTP with many calls", READS, "POST /v1/query/get_@" },
+  { "HTTP with many calls", READS, "POST /v1/query/select_@" },
+  { "HTTP with many calls", WRITES, "POST /v1/command/@.set", in_module = true },
   { "RPC", WRITES, "set_@" },
   { "RPC", WRITES, "command/set_@" },
   { "RPC", READS, "get_@" },
@@ -326,8 +342,8 @@ describe("the public port", function()
   end
 
   cluster.it("has none of the node's own paths but those that clients need", function()
-    local served =
-      " /v1/command/ /v1/query/ /v1/live /v1/sessions /v1/sessions/ /readyz /healthz "
+    local served = " /v1/command/ /v1/command/$calls /v1/query/ /v1/live"
+      .. " /v1/sessions /v1/sessions/ /readyz /healthz "
     local requests =
       { "GET /", "GET /ui", "GET /ui/", "GET /ui/main.js", "GET /ui/docs/", "GET /docs/" }
     for verb, path in
@@ -355,6 +371,8 @@ describe("the public port", function()
       command/$failures.dismiss command/public.fix query/$sql query/$failures]]):gmatch "%S+"
     do
       assert.equal("", admitted("HTTP", "POST /v1/" .. path, public_port), path)
+      local decoded = "POST /v1/" .. path:gsub("%%24", "$")
+      assert.equal("", admitted("HTTP with many calls", decoded, public_port), path)
     end
   end)
 
@@ -493,12 +511,16 @@ describe("ctx.caller", function()
 end)
 
 describe("a call as a given user", function()
-  local function as_bob(caller, request, json)
-    return http(caller, request, { ["moonclave-user"] = json or '{"id":"bob"}' })
+  local function as_bob(caller, request, json, body)
+    return http(caller, request, { ["moonclave-user"] = json or '{"id":"bob"}' }, body)
   end
 
   cluster.it("has that ctx.user, keeps the admin as its caller, and is audited", function()
     assert.equal('"admin/the-admin/bob"', as_bob("admin", "POST /v1/command/who").body)
+    assert.equal(
+      '[0,200,"admin/the-admin/bob"]\n',
+      as_bob("admin", GATHER, nil, '["command","who",{}]').body
+    )
     assert.same(
       { false, "admin/the-admin/bob" },
       { rpc("admin", "me", { user = { id = "bob" } }) }
@@ -512,6 +534,7 @@ describe("a call as a given user", function()
   cluster.it("is forbidden to all callers but admins", function()
     for _, caller in ipairs { "anonymous", "user", "read", "write", "operate" } do
       assert.equal(403, as_bob(caller, "GET /v1/query/me").status)
+      assert.matches("forbidden", as_bob(caller, GATHER, nil, '["query","me",{}]').body)
     end
     assert.equal("forbidden", (rpc("operate", "who", { user = { id = "bob" } })))
   end)

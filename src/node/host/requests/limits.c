@@ -27,9 +27,10 @@ struct host_load host_load(const struct host *host)
 
 bool host_has_spare_session(const struct host *host)
 {
+    const struct settings *settings = &host->settings;
     const struct sessions_use use = sessions_recent(&host->replica.system.sessions);
-    return use.count < host->settings.sessions_max / 2 &&
-           use.bytes < host->settings.session_bytes_max / 2;
+    return use.count < settings->sessions_max / 2 && use.bytes < settings->session_bytes_max / 2 &&
+           settings->session_timeout_ms >= settings->idempotency_min_ms;
 }
 
 void host_limits(const struct host *host, struct limits *limits)

@@ -21,7 +21,8 @@
 #define GATHERED_CALLS_MAX 1024
 
 static void submit(struct web_connection *connection, const struct http_request *http,
-                   size_t position, struct slice line, struct request request, struct buffer *body);
+                   size_t position, struct slice line, const struct calls_options *shared,
+                   struct buffer *body);
 static void answered(const struct pending *pending, const struct reply *reply);
 static void send_lines(void *context);
 
@@ -41,10 +42,11 @@ enum error_code calls_check_client(const struct web_connection *connection,
 }
 
 enum error_code calls_begin(struct web_connection *connection, const struct http_request *http,
-                            struct request *shared, struct error *error)
+                            const struct request *client, struct error *error)
 {
+    struct calls_options shared = {.request = *client};
     if (calls_check_client(connection, http, error) != ERROR_OK ||
-        options_read_calls(http, shared, error) != ERROR_OK)
+        options_read_calls(http, &shared, error) != ERROR_OK)
         return error->code;
 
     size_t count = 0;
@@ -62,7 +64,7 @@ enum error_code calls_begin(struct web_connection *connection, const struct http
     struct buffer body = {};
     struct slice rest = http->body;
     for (size_t position = 0; position < count; position++)
-        submit(connection, http, position, slice_split(&rest, '\n'), *shared, &body);
+        submit(connection, http, position, slice_split(&rest, '\n'), &shared, &body);
     buffer_deinit(&body);
     return ERROR_OK;
 }
@@ -74,14 +76,16 @@ void calls_clear(struct web_connection *connection)
 }
 
 static void submit(struct web_connection *connection, const struct http_request *http,
-                   size_t position, struct slice line, struct request request, struct buffer *body)
+                   size_t position, struct slice line, const struct calls_options *shared,
+                   struct buffer *body)
 {
     struct server *server = connection->base.server;
+    struct request request;
     struct error error;
-    enum error_code code = options_read_call(line, &request, body, &error);
+    enum error_code code = options_read_call(line, position, shared, &request, body, &error);
     access_log_begin_call(connection, position, http, &request);
     if (code == ERROR_OK) code = connection_prepare_call(&connection->base, &request, body, &error);
-    if (code == ERROR_OK) code = web_check_key(server->app.outline, &request, &error);
+    if (code == ERROR_OK) code = options_check_key(server->app.outline, &request, &error);
 
     const struct pending pending = {.reply = answered,
                                     .owner = connection,

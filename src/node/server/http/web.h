@@ -133,10 +133,10 @@ struct buffer *web_body(struct web_connection *connection);
  * bypass the limits of users, or a route of the app. Fails with FORBIDDEN or NOT_FOUND. */
 enum error_code calls_check_client(const struct web_connection *connection,
                                    const struct http_request *http, struct error *error);
-/* Submits each line of the body as a call, and answers the request. `shared` has the client of all
- * calls, and gets their options. After an error no call has been submitted. */
+/* Submits each line of the body as a call, and answers the request. `client` has the fields
+ * that say who calls. After an error no call has been submitted. */
 enum error_code calls_begin(struct web_connection *connection, const struct http_request *http,
-                            struct request *shared, struct error *error);
+                            const struct request *client, struct error *error);
 /* Discards the outcomes that are not sent yet. */
 void calls_clear(struct web_connection *connection);
 
@@ -163,10 +163,6 @@ void web_begin_live(struct web_connection *connection, const struct request *que
 
 /* ---- routes.c ---- */
 
-/* Rejects a command without a key or a session if api.require_key covers it. worker/load.lua does
- * the same for routes. */
-enum error_code web_check_key(const struct outline *outline, const struct request *request,
-                              struct error *error);
 /* Records a DENIED event for a request whose client has no identity. */
 void web_deny(const struct web_connection *connection, const struct http_request *http);
 
