@@ -92,13 +92,17 @@ end
 
 local function without_comments(code) return (code:gsub("%s+/%*.-%*/", "")) end
 
----Returns a list with a { name, value, is_text } for each macro without parameters, and for each
----member of an enum that states its number. A text is recorded as a text, and not as a constant.
+---Returns a list with a { name, value, is_text } for each macro without parameters, each
+---constexpr, and each member of an enum that states its number. A text is recorded as a text, and
+---not as a constant.
 function M.constants(code)
   local list = {}
   code = without_comments(code):gsub("%s*\\\n%s*", " ")
   for name, value in code:gmatch "#define ([%u%d_]+) +([^\n]+)" do
     list[#list + 1] = { name = name, value = value, is_text = value:find '^"[^"]* ' }
+  end
+  for name, value in code:gmatch "constexpr [%w_ ]+ (%u[%u%d_]*) = ([^;]+);" do
+    list[#list + 1] = { name = name, value = value }
   end
   for members in code:gmatch "%f[%w_]enum[%w_ ]*(%b{})" do
     for name, value in members:gmatch "(%u[%u%d_]*) = ([^,}\n]*[^,}%s])" do
