@@ -77,6 +77,15 @@ describe("a long command", function()
       w:advance(100)
       assert.is_false(starts_in_background("short ", 19000))
       assert.equal(4, #w.n1.machine.commands)
+
+      -- A similar command may be too small to begin such a series, but can still end it.
+      for _, step in ipairs { { "long ", 8300 }, { "short ", 7000 } } do
+        assert.is_true(starts_in_background(table.unpack(step)))
+        w:advance(step[1] == "long " and 100 or 0)
+        finish(w, w.n1)
+        w:advance(100)
+      end
+      assert.is_false(starts_in_background("short ", 7000))
     end
   )
 
