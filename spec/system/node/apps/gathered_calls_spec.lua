@@ -208,12 +208,23 @@ describe("a request with many calls", function()
   end)
 
   cluster.it("is rejected by an app whose route replaces the path of a command", function()
-    cluster.write_file(c.app .. "/api.lua", (API:gsub("/%*rest", "/v1/command/add")))
+    local headers = { ["moonclave-session"] = open_session(c), ["moonclave-sequence"] = 1 }
+    cluster.write_file(
+      c.app .. "/api.lua",
+      [[return { routes = { ["POST /v1/command/add"] = function()
+        return 418, { require("moonclave.cluster").command "add" } end } }]]
+    )
     expect.exit(
       0,
       cluster.moonclave("deploy", c.app, "--addr", c:address "n1", "--yes", "--force")
     )
-    assert.equal(418, post(c, "/v1/command/add").status)
+    local first = post(c, "/v1/command/add", "{}", headers)
+    assert.equal(418, first.status)
+    assert.equal(
+      first.body,
+      post(c, "/v1/command/add", "{}", headers).body,
+      "a session's retry"
+    )
     assert.equal(404, post(c, PATH, '["command","add",{}]').status)
     assert.equal(404, open_session(c, "?spare"))
   end)

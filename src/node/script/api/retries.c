@@ -59,12 +59,29 @@ static uint64_t mix_body(uint64_t hash, const struct http_request *request)
     return mix(hash, rest);
 }
 
+/* A library may still use its session after a deploy has put a route in the place of a command. The
+ * route then gets the key under which the library reports that command, in `text`. */
+static struct slice key_of_session(const struct http_request *request, char text[REQUEST_KEY_MAX])
+{
+    struct slice session, sequence;
+    if (http_single_header(request, "moonclave-session", &session, NULL) != ERROR_OK ||
+        http_single_header(request, "moonclave-sequence", &sequence, NULL) != ERROR_OK ||
+        session.size == 0 || sequence.size == 0)
+        return (struct slice){0};
+    snprintf(text, REQUEST_KEY_MAX, "$session.%.*s.%.*s", SLICE_PRINTF(session),
+             SLICE_PRINTF(sequence));
+    return slice_text(text);
+}
+
 enum error_code retries_init(struct retries *retries, const struct http_request *request,
                              struct error *error)
 {
     struct slice key;
+    char text[REQUEST_KEY_MAX];
     retries->owner = request->access != NULL ? access_owner(request->access) : OWNER_OPERATOR;
     enum error_code code = http_idempotency_key(request, &key, error);
+    if (code == ERROR_OK && key.size == 0 && retries->owner != OWNER_ANONYMOUS)
+        key = key_of_session(request, text);
     if (code != ERROR_OK || key.size == 0) return code;
     memcpy(retries->key, key.data, key.size);
     retries->key_size = key.size;

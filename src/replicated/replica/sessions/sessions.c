@@ -185,11 +185,11 @@ static struct session *use(struct sessions *sessions, const struct raft_entry *e
     if (session != NULL)
         touch(sessions, session);
     else
-        outcome_reject(
-            code, reply, ERROR_SESSION_EXPIRED,
-            "session %" PRIu64 " is not open: it has expired, was closed, was evicted "
-            "to free memory for other sessions, or was opened with a token of another name",
-            entry->session);
+        outcome_reject(code, reply, ERROR_SESSION_EXPIRED,
+                       "session %" PRIu64 " is not open: it has expired, was closed, was evicted "
+                       "to free memory for other sessions, was ended by a restore, or was opened "
+                       "with a token of another name",
+                       entry->session);
     return session;
 }
 
