@@ -18,7 +18,7 @@ return function(client, entries, call_of, timeout_s)
 
   local function send_part()
     local together, commands = {}, {}
-    for _, call in ipairs(part) do
+    for _, call in ipairs(outage and {} or part) do
       -- A gathered request has only one session, so the keys of earlier sessions are sent alone.
       if not call.sequence then table.insert(together, call) end
       if call.needs_key then table.insert(commands, call) end
@@ -47,7 +47,6 @@ return function(client, entries, call_of, timeout_s)
     if fine then
       local more = #call.name + #call.body + LINE_BYTES
       if #part >= client.window or bytes + more > client.gathered_bytes_max then send_part() end
-      if outage then break end
       call.position, part[#part + 1], bytes = position, call, bytes + more
     else
       errors[position] = retry.error { code = "bad_request", message = call }
@@ -58,7 +57,6 @@ return function(client, entries, call_of, timeout_s)
   local failed, is_unknown = {}, nil
   for position = 1, #entries do
     if type(results[position]) == "nil" then -- A null pointer of LuaJIT equals nil.
-      errors[position] = errors[position] or outage
       failed[#failed + 1], is_unknown = position, is_unknown or errors[position].outcome_unknown
     end
   end

@@ -240,9 +240,19 @@ local function remember(client, call, record)
   client.unsettled = { newer = {}, older = keys.newer, count = 0 }
 end
 
+-- Notes that a command may have been applied, if its key is unsettled.
+local function recall(client, call)
+  local keys = client.unsettled
+  local earlier = keys.newer[call.lasting_key] or keys.older[call.lasting_key]
+  if earlier and not call.maybe_done then
+    call.maybe_done, call.token_name, call.owner = true, earlier.name, earlier.name
+  end
+end
+
 ---Ends a call without a reply. `cause` is its error unless it may have been applied.
 function M.give_up(client, call, cause)
-  local maybe_done, list = call.maybe_done, {}
+  recall(client, call)
+  local maybe_done, list = call.maybe_done, { cause and cause.message }
   if maybe_done then remember(client, call, { name = call.token_name }) end
   for address, why in pairs(call.reasons or {}) do
     list[#list + 1] = address .. ": " .. tostring(why)
@@ -404,11 +414,7 @@ end
 function M.settle(client, calls, timeout_s)
   for _, call in ipairs(calls) do
     if call.once then timeout_s = math.min(timeout_s, COMMAND_S_MAX) end
-    local earlier = client.unsettled.newer[call.lasting_key]
-      or client.unsettled.older[call.lasting_key]
-    if earlier and not call.maybe_done then
-      call.maybe_done, call.token_name, call.owner = true, earlier.name, earlier.name
-    end
+    recall(client, call)
     call.reasons = call.reasons or {}
   end
 

@@ -631,6 +631,36 @@ describe("every client library #extra", function()
     assert.is_true(is_shown(0.5) or is_shown(4), json.encode(outcomes))
   end)
 
+  scenario("keeps an outcome unknown when its key is in the unsent rest of a list", function(t)
+    local down <close> = support.proxy(c, function(request)
+      if request.headers["idempotency-key"] then return error_response(503, "unavailable") end
+      if request.body:find "count" then return error_response(404, "no_such_command") end
+      return error_response(504, "timeout")
+    end)
+    local keyed, unknown = {}, {}
+    for i, key in ipairs { "$session.9.1", "first", "later-part" } do -- The first is sent alone.
+      keyed[i] = { "command", "add", { name = t.name }, { key = key } }
+      unknown[i] = { code = "timeout", key = key, outcome_unknown = true }
+    end
+    local again = { keyed[2], keyed[1] }
+    for i = 3, 128 do
+      again[i] = { "query", "count", { name = t.name } }
+    end
+    again[129], again[130] = keyed[3], { "command", "add", { name = t.name }, { key = "new" } }
+
+    local function start(timeout)
+      local steps = { { calls = keyed }, { calls = again } }
+      local driver = t.start("series", t.name, steps, { timeout = timeout }, down.url)
+      local first = driver:await "outcomes"
+      return first[1].outcome_unknown and first[3].outcome_unknown and driver
+    end
+    local driver = start(0.5) or start(4) -- A stalled machine may send nothing in the short time.
+    local outcomes = driver:await("outcomes", 2)
+    assert.same(unknown, { outcomes[2], outcomes[1], outcomes[129] })
+    -- JavaScript sends every call, and its time may end during an attempt.
+    if t.client ~= "javascript" then assert.same({ code = "unavailable" }, outcomes[130]) end
+  end)
+
   scenario("uses up no memory for keys with the results that it has received", function(t)
     -- The memory has space for fewer than a thousand of these keys.
     local flags = { "--idempotency-bytes-max=1MiB" }

@@ -45,7 +45,7 @@ def request_of(kind: str, name: str, args: Any = None, options: Any = None) -> R
     elif isinstance(value, str) and VALID_KEY.fullmatch(value):
         request.use_key(value)
     else:
-        raise ValueError("a key must be a string of printable ASCII characters")
+        raise ValueError("a key must be a string of printable Latin-1 characters")
     return request
 
 
@@ -62,10 +62,6 @@ class Gathering:
     def run(self) -> list[Any]:
         for part in self.parts():
             self.send(part)
-            if self.outage:
-                unsent = range(max(part) + 1, len(self.calls))
-                self.errors.update(dict.fromkeys(unsent, self.outage))
-                break
         if self.errors:
             errors = {position: self.errors[position] for position in sorted(self.errors)}
             raise GatherError(self.results, errors)
@@ -94,7 +90,7 @@ class Gathering:
             yield part
 
     def send(self, part: dict[int, Request]) -> None:
-        transport, requests = self.transport, list(part.values())
+        transport, requests = self.transport, [] if self.outage else list(part.values())
         together = [one for one in requests if not one.key or GATHERED_KEY.fullmatch(one.key)]
         commands = [one for one in requests if one.once == {}]
         if commands:
