@@ -191,6 +191,21 @@ describe("with this release", () => {
     assert.deepEqual(await outcomes(calls.slice(2)), [["timeout", true], ["closed", undefined]]);
   });
 
+  test("a call whose time ends before it is sent is unavailable, unless its key is unsettled", async t => {
+    const { proxy, add, echo } = await start(t), key = "unsettled", timeout = 0.02;
+    proxy.faults.push(() => error(409, "sequence_too_old"));
+    await failure(add({ key }));
+    const signal = AbortSignal.timeout(0);
+    await until(() => signal.aborted);
+    const calls = [add({ timeout }), echo(1, { timeout }), add({ timeout, key }), add({ timeout, signal })];
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 40); // blocks the event loop
+    const errors = await Promise.all(calls.map(failure));
+    assert.equal(errors.pop(), signal.reason);
+    assert.deepEqual(errors.map(({ code, outcomeUnknown }) => [code, outcomeUnknown]),
+      [["unavailable", undefined], ["unavailable", undefined], ["timeout", true]]);
+    assert.deepEqual(proxy.sizes(), ["alone"]);
+  });
+
   for (const [title, begin] of [["keys", start], ["a session", startInSession]]) {
     test(`commands with ${title} are applied once despite lost, cut and repeated requests`, async t => {
       const { proxy, add, count } = await begin(t);

@@ -43,6 +43,11 @@ export interface Options {
 
 export interface CallOptions {
   timeout?: number;
+  /**
+   * Ends the call with the signal's reason. A command that may have been applied, because it was sent or its key is
+   * unsettled, fails with "timeout", `outcomeUnknown` and `key` instead. Once a call was sent, AbortSignal.timeout acts
+   * like `timeout`.
+   */
   signal?: AbortSignal;
 }
 
