@@ -26,6 +26,7 @@ files["src/template"] = { std = "+fsm+busted" }
 files["scripts/bench/apps/tarantool.lua"] = { std = "luajit", read_globals = { "box" } }
 files["scripts/bench/apps/bank.lua"] = { std = "fsm" }
 files["scripts/bench/apps/bulk.lua"] = { std = "fsm" }
+files["scripts/bench/apps/ledger.lua"] = { std = "fsm" }
 files["scripts/bench/apps/pages.lua"] = { std = "fsm" }
 files["scripts/bench/apps/ranges.lua"] = { std = "fsm" }
 files["scripts/bench/apps/tpcb"] = { std = "fsm" }

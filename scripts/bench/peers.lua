@@ -6,24 +6,30 @@ local baseline = require "scripts.bench.support.baseline"
 local callgrind = require "support.measure.callgrind"
 local calls = require "scripts.bench.support.calls"
 local cluster = require "support.cluster"
+local comparison = require "scripts.bench.support.comparison"
 local connect = require "scripts.bench.support.batches"
 local datasets = require "scripts.bench.support.datasets"
 local dqlite = require "scripts.bench.support.dqlite"
+local engine = require "scripts.bench.support.engine"
 local kit = require "scripts.bench.support.kit"
+local libraries = require "scripts.bench.support.libraries"
 local pgbench = require "scripts.bench.support.pgbench"
 local renewals = require "scripts.bench.support.renewals"
 local shell = require "support.shell"
 local summary = require "scripts.bench.support.summary"
+local sustained = require "scripts.bench.support.sustained"
 local systems = require "scripts.bench.support.systems"
 local workloads = require "scripts.bench.support.workloads"
 
+local RELEASE = "1.2.0"
 local options = kit.options {
   { "rounds", 5, "how often each time and each rate is measured" },
   { "scale", 10, "the scale of the section pgbench" },
   { "branches", 100, "the scale of the section accounts" },
   { "rows", 500000, "the rows of the section import" },
+  { "minutes", 10, "the length of the section sustained, which runs only if --only names it" },
   { "without", "", "leave these out: release,redis,tarantool,etcd,dqlite,postgres" },
-  baseline.option "1.2.0",
+  baseline.option(RELEASE),
 }
 options.leader = true -- Redis, Tarantool and Postgres accept writes nowhere else
 
@@ -97,6 +103,30 @@ local function calls_section(name)
     measured[name] = calls.measure(calls.VARIANTS[name], subjects, seconds, new_table)
   end
   return { name, body }
+end
+
+local function engine_costs()
+  local report, own = comparison("The leader's costs.", new_table), subjects_of("moonclave")[1]
+  local both = subjects_of "moonclave,release"
+  engine.rows(report, own, options.seconds)
+  engine.ledger(report, subjects_of "moonclave,release,postgres", options.seconds)
+  engine.selects(report, both)
+end
+
+local function gathered_instructions()
+  local report = comparison("The leader's instructions, counted by callgrind.", new_table)
+  engine.instructions(report, subjects_of("moonclave")[1])
+end
+
+local function library_costs()
+  local caption = "The client libraries. The 10,000 commands go through `gather`, "
+    .. "and the release sends them one by one."
+  local subjects = subjects_of "moonclave,release"
+  libraries.compare(comparison(caption, new_table), subjects, RELEASE, options.seconds)
+end
+
+local function sustained_load()
+  sustained(subjects_of("moonclave")[1], options.minutes, new_table)
 end
 
 -- ---- the cost of a request for each role ----
@@ -538,6 +568,10 @@ kit.main({
   calls_section "tls",
   calls_section "follower",
   calls_section "large",
+  { "gathered", gathered_instructions },
+  { "engine", engine_costs },
+  { "libraries", library_costs },
+  { "sustained", sustained_load, optional = true },
   { "instructions", instructions },
   { "time", time },
   { "loops", loops },

@@ -53,11 +53,11 @@ function fsm.commands.open_rows(_, args, ctx)
 end
 
 function fsm.commands.transfer_rows(_, args, ctx)
-  local from = ctx.sql.get("accounts", { id = args.from })
+  local from = assert(ctx.sql.get("accounts", { id = args.from }))
   from.cents = from.cents - args.cents
   if from.cents < 0 then error { code = "too_little" } end
   ctx.sql.put("accounts", from)
-  local to = ctx.sql.get("accounts", { id = args.to })
+  local to = assert(ctx.sql.get("accounts", { id = args.to }))
   to.cents = to.cents + args.cents
   ctx.sql.put("accounts", to)
   return from.cents

@@ -111,7 +111,8 @@ const ORDERS = {
   },
   async verify() {
     const found = await store.balances();
-    assert.equal(found.reduce((sum, cents) => sum + cents, 0), task.accounts * OPENING_CENTS, "the sum of the balances is wrong");
+    const total = found.reduce((sum, cents) => sum + cents, 0);
+    assert.equal(total, task.accounts * OPENING_CENTS, "the sum of the balances is wrong");
     assert(found.every((cents, i) => cents === balances[i + 1]), "a transfer was lost or repeated");
   },
 };

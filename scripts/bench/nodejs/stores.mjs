@@ -56,7 +56,9 @@ async function moonclave({ port, certificate, token, library = "" }, suffix = ""
  */
 async function postgres(task) {
   const { Pool } = load("pg"), ca = authorityOf(task);
-  const pool = new Pool({ host: HOST, port: task.port, user: "postgres", ssl: ca && { ca }, max: 64, idleTimeoutMillis: 0 });
+  const pool = new Pool({
+    host: HOST, port: task.port, user: "postgres", ssl: ca && { ca }, max: 64, idleTimeoutMillis: 0,
+  });
   /** @type {(name: string, text: string) => (...values: unknown[]) => Promise<any>} */
   const prepared = (name, text) => async (...values) =>
     (await pool.query({ name, text, values, rowMode: "array" })).rows[0]?.[0];
@@ -122,12 +124,14 @@ async function etcd(task) {
     // etcd has no scripts. One request reads both balances, and a second one writes both unless either has changed.
     async transfer(from, to, cents) {
       const keys = ["a" + from, "a" + to];
-      const { responses } = await client.kv.txn({ success: keys.map(key => ({ request_range: { key: Buffer.from(key) } })) });
+      const reads = keys.map(key => ({ request_range: { key: Buffer.from(key) } }));
+      const { responses } = await client.kv.txn({ success: reads });
       const [source, target] = [0, 1].map(i => responses[i].response_range.kvs[0]);
       const left = Number(source.value) - cents;
       if (left < 0) throw new Error("too_little");
       const { succeeded } = await client.kv.txn({
-        compare: [source, target].map(({ key, mod_revision }) => ({ key, mod_revision, target: "Mod", result: "Equal" })),
+        compare: [source, target]
+          .map(({ key, mod_revision }) => ({ key, mod_revision, target: "Mod", result: "Equal" })),
         success: [write(keys[0], left), write(keys[1], Number(target.value) + cents)],
       });
       if (!succeeded) throw new Error("a balance has changed, although no two callers share an account");

@@ -1,4 +1,21 @@
--- The section `accounts` of peers.lua: pgbench with its accounts in an SQL table (README.md).
+-- The section `accounts` of peers.lua: pgbench with its accounts in an SQL table.
+--
+-- The history is in an SQL table too. `--branches` changes the scale, and a round takes five times
+-- `--seconds`.
+-- - Processor time is the user and system time of all threads and child processes of the nodes,
+--   without the clients. It runs until each node has written all rows and is idle. For Postgres,
+--   that is when both standbys have replayed the log.
+-- - Costs are divided by the number of new rows in the history. A ratio is the median of the
+--   rounds, followed by its range.
+-- - Bytes and context switches are those of the node that has the most. Bytes to the disk are
+--   `write_bytes` of `/proc/PID/io`, which counts whole folios of the page cache. On kernels with
+--   large folios it overstates small writes, above all those to Postgres' log. Bytes in write calls
+--   are `wchar`, which includes such calls on sockets.
+-- - The first round of transactions is not counted. Before it, each system runs 250,000
+--   transactions, because the first update of each full page costs more than later ones.
+--   Moonclave's cost during this warm-up is printed too. Postgres' clients stay connected.
+-- - Leaving out its checkpoints favours Postgres, whose primary does not have to write the changed
+--   pages during the run. Moonclave's checkpoints are counted.
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.support.kit"
 local pgbench = require "scripts.bench.support.pgbench"

@@ -11,6 +11,7 @@ local ACCOUNTS = 10000
 ---@field [2] string the operation of program.mjs
 ---@field [3] integer the calls in flight
 ---@field target? number the least rate, as a multiple of Valkey's
+---@field without? string the name of a subject that is left out
 ---@field in_rows? boolean the balances are in an SQL table, which only Moonclave and Postgres have
 
 ---@class bench.Variant
@@ -33,9 +34,11 @@ M.VARIANTS = {
   tls = {
     caption = "at the leader, with TLS",
     tls = true,
-    { "transfer", "transfer", 1000 },
+    -- The client of 1.2.0 opens a connection for each call in flight. On two cores, 1,000
+    -- handshakes at once can outlast its time limit.
+    { "transfer", "transfer", 1000, without = "release" },
     { "transfer", "transfer", 64 },
-    { "linearizable read", "read", 1000 },
+    { "linearizable read", "read", 1000, without = "release" },
     { "linearizable read", "read", 64 },
   },
   follower = {
@@ -100,7 +103,7 @@ end
 function M.measure(variant, subjects, seconds, new_table)
   local group = kit.group()
   local _ <close> = group
-  local programs, head, measured, title = {}, { "", "in flight" }, {}, nil
+  local programs, head, measured, is_warm = {}, { "", "in flight" }, {}, {}
   for _, subject in ipairs(subjects) do
     programs[subject.name] = start(group, subject, variant)
     table.insert(head, subject.title)
@@ -122,19 +125,18 @@ function M.measure(variant, subjects, seconds, new_table)
     local callers, able = kit.shrunk(work[3]), {}
     for _, subject in ipairs(subjects) do
       local own = programs[subject.name][work.in_rows and "in_rows" or "usual"]
-      table.insert(able, own and { name = subject.name, program = own })
+      if own and subject.name ~= work.without then
+        table.insert(able, { name = subject.name, program = own })
+      end
     end
-    local function measure(count, rounds)
-      return kit.alternate(
-        able,
-        function(one) return one.program:measure(work[2], count, seconds) end,
-        rounds
-      )
+    for _, one in ipairs(able) do -- The compiler of Node.js must warm up to each operation.
+      local pair = one.name .. work[1]
+      is_warm[pair] = is_warm[pair] or one.program:measure(work[2], kit.shrunk(64), seconds)
     end
-    -- The compiler of Node.js needs a round to warm up to each operation.
-    if work[1] ~= title then measure(kit.shrunk(64), 1) end
-    local results = measure(callers)
-    title = work[1]
+    local results = kit.alternate(
+      able,
+      function(one) return one.program:measure(work[2], callers, seconds) end
+    )
     table.insert(measured, { work = work, results = results })
 
     local rate_row, cost_row = { work[1], callers }, { work[1], callers }

@@ -12,6 +12,7 @@ local WARMUP = 0.25 -- of the measured time
 
 ---@class bench.Setup
 ---@field system "moonclave"|"postgres"|"redis"|"etcd"
+---@field title? string for errors
 ---@field app? "bank"|"ledger" the files of that name in ../apps; the default is "bank"
 ---@field nodes? integer for Moonclave and Postgres; the default is 3
 ---@field tls? boolean for clients and replication; Moonclave then also needs a token
@@ -42,7 +43,7 @@ function M.system(group, setup, start)
   else
     c = systems[setup.system] { tls = setup.tls, program = systems.current "valkey-server" }
   end
-  c.system = setup.system
+  c.system, c.title = setup.system, setup.title or setup.system
   table.insert(group, c)
   if setup.system == "postgres" then
     c.create()
@@ -122,7 +123,7 @@ function Program:order(name, order)
   if response then return json.decode(response.body) end
 
   cluster.wait(self.process)
-  error(("%s: %s"):format(self.cluster.system, cluster.read_file(self.process.log)), 0)
+  error(("%s: %s"):format(self.cluster.title, cluster.read_file(self.process.log)), 0)
 end
 
 ---Waits until the system has done the work that it has put off. A SELECT makes a node of Moonclave
@@ -159,6 +160,19 @@ function Program:measure(operation, callers, seconds)
     program_us = (after.us - before.us) / calls,
     leader_us = used[leader] / calls,
   }
+end
+
+---Returns the leader's processor time in µs for `count` calls, until it has written their changes.
+---@param operation string
+---@param callers integer
+---@param count integer
+---@return number
+function Program:cost(operation, callers, count)
+  local leader = self.cluster:leader()
+  local stop = kit.stopwatch(self.cluster)
+  self:order("run", { operation = operation, callers = callers, count = count })
+  self:settle()
+  return stop()[leader]
 end
 
 return M

@@ -1,6 +1,18 @@
--- Clients that each hold a lease with one value, and renew it over their own connection to the
--- leader, or one client that renews all those leases together. They send what each system's client
--- libraries send.
+-- The section `renewals` of peers.lua: the processor time for one renewal of a lease.
+--
+-- Each of 1,000 clients has a lease with one value, and its own connection to the leader. It sends
+-- what the system's client libraries send: an HTTP request with a token to Moonclave, and a message
+-- on an open gRPC stream to etcd. The clients use no TLS, and etcd checks no credentials.
+-- - The systems do different work. Moonclave commits each renewal to its log, so a deadline
+--   survives a failover. etcd's renewals do not go through its log. They cost its followers and
+--   disks nothing, and a new leader starts every lease again.
+-- - One renewal each millisecond is the load of 1,000 agents with leases of 5 s. Few renewals then
+--   share a sync, and the figure includes the nodes' periodic work. Renewals that arrive all at
+--   once show the cost on a busy leader.
+-- - In the last case, one client renews all 1,000 leases together: with one command
+--   `leases.renew{ids}`, or with 1,000 keep-alives in one write to one stream. The figure is still
+--   the time for each lease.
+-- - Moonclave's clients renew five times in a lease's lifetime, and etcd's three times.
 local cluster = require "support.cluster"
 local connect = require "scripts.bench.support.batches"
 local kit = require "scripts.bench.support.kit"

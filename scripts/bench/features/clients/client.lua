@@ -1,4 +1,4 @@
--- Runs the task of ../clients.lua, and prints its processor seconds.
+-- Runs the task of ../../support/libraries.lua, and prints its seconds.
 local cjson = require "cjson"
 
 local text = assert(io.open(arg[1])):read "a"
@@ -47,12 +47,24 @@ local operations = {
 
 ---@param count integer
 local function run(count)
+  if task.operation == "gather" then
+    local calls = {}
+    for i = 1, count do
+      calls[i] = { "command", "put", task.arguments }
+    end
+    local results = assert(client:gather(calls))
+    for i = 1, count do
+      assert(results[i] == #task.arguments.value)
+    end
+    return
+  end
   for _ = 1, count do
     assert(operations[task.operation]() == #task.arguments.value)
   end
 end
 
 run(2)
-local began = os.clock()
+local clock = task.elapsed and require("socket").gettime or os.clock
+local began = clock()
 run(task.count)
-print(os.clock() - began)
+print(clock() - began)

@@ -1,6 +1,7 @@
-// Runs the task of ../clients.lua, and prints its processor seconds.
+// Runs the task of ../../support/libraries.lua, and prints its processor seconds.
 import assert from "node:assert";
 import { readFileSync } from "node:fs";
+import http from "node:http";
 import process from "node:process";
 
 const task = JSON.parse(readFileSync(process.argv[2], "utf8"));
@@ -11,8 +12,13 @@ const client = connect({ addresses: [address] });
 /** @type {(kind: string, name: string, args: unknown) => Promise<any>} */
 async function call(kind, name, args) {
   if (task.library) return client[kind](name, args);
-  const request = { method: "POST", body: JSON.stringify(args) };
-  return (await fetch(`${address}/v1/${kind}/${name}`, request)).json();
+  const options = { method: "POST", host: "127.0.0.1", port: task.port, path: `/v1/${kind}/${name}` };
+  return JSON.parse(await new Promise((resolve, reject) => {
+    http.request(options, response => {
+      let text = "";
+      response.setEncoding("utf8").on("data", piece => text += piece).on("end", () => resolve(text));
+    }).on("error", reject).end(JSON.stringify(args));
+  }));
 }
 
 /** @returns {Promise<number>} the number of records */

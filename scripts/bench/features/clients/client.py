@@ -1,4 +1,4 @@
-"""Runs the task of ../clients.lua, and prints its processor seconds."""
+"""Runs the task of ../../support/libraries.lua, and prints its seconds."""
 
 import http.client
 import importlib
@@ -23,6 +23,10 @@ def call(kind: str, name: str, arguments: object) -> Any:
 
 
 def run(count: int) -> None:
+    if task["operation"] == "gather":
+        sizes = client.gather([("command", "put", task["arguments"])] * count)
+        assert sizes == [len(task["arguments"]["value"])] * count
+        return
     for _ in range(count):
         if task["operation"] == "put":
             size = call("command", "put", task["arguments"])
@@ -34,6 +38,7 @@ def run(count: int) -> None:
 
 
 run(2)
-began = time.process_time()
+clock = time.monotonic if task.get("elapsed") else time.process_time
+began = clock()
 run(task["count"])
-print(time.process_time() - began)
+print(clock() - began)

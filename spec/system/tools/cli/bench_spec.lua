@@ -157,6 +157,23 @@ describe("the benchmarks #deep", function()
     end)
   end)
 
+  it("compare the leader's costs and the libraries with those of another program", function()
+    cluster.in_folder(function(folder)
+      local flags = "--only=engine,libraries --without=postgres --against=" .. cluster.program
+      local text = expect.exit(0, run("peers", folder, flags))
+      assert.equal(6, select(2, text:gsub("| [%d.]+: %a+ +|\n", "")), text)
+      assert.equal(6, select(2, text:gsub("for a lone query +| %d", "")), text)
+    end)
+  end)
+
+  it("notice a retried attempt that was overloaded during a sustained load", function()
+    cluster.in_folder(function(folder)
+      local flags =
+        "--only=sustained --minutes=0.01 --shrink=10 --flags=--waiting-requests-max=8"
+      assert.matches("an attempt was overloaded", expect.exit(1, run("peers", folder, flags)))
+    end)
+  end)
+
   for problem, fault in pairs {
     ["the sum of the balances is wrong"] = "cents[3] = cents[3] + 1",
     ["a transfer was lost or repeated"] = "cents[3], cents[4] = cents[3] + 1, cents[4] - 1",
