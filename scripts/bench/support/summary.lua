@@ -33,7 +33,10 @@ return function(measured, titles, imported_rows)
     table.insert(rows, row)
   end
   for _, row in ipairs(measured.calls or {}) do
-    local title = ("%s, %s in flight"):format(TITLES[row.work[1]], kit.number(row.work[3]))
+    local title = ("%s, %s in flight"):format(
+      TITLES[row.work[1]],
+      kit.number(kit.shrunk(row.work[3]))
+    )
     add(title, row.results, "rate", "", math.max)
   end
   add("Failover after `kill -9` of an idle leader", measured.failover, "ms", " ms", math.min)
