@@ -192,17 +192,18 @@ describe("with this release", () => {
   });
 
   test("a call whose time ends before it is sent is unavailable, unless its key is unsettled", async t => {
-    const { proxy, add, echo } = await start(t), key = "unsettled", timeout = 0.02;
+    const { proxy, add, echo } = await start(t), key = "ended.7.1", timeout = 0.02;
     proxy.faults.push(() => error(409, "sequence_too_old"));
     await failure(add({ key }));
     const signal = AbortSignal.timeout(0);
     await until(() => signal.aborted);
-    const calls = [add({ timeout }), echo(1, { timeout }), add({ timeout, key }), add({ timeout, signal })];
+    const calls = [add({ timeout }), echo(1, { timeout }), add({ timeout, key }),
+      add({ timeout, key: "$session.7.1" }), add({ timeout, signal })];
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 40); // blocks the event loop
     const errors = await Promise.all(calls.map(failure));
     assert.equal(errors.pop(), signal.reason);
     assert.deepEqual(errors.map(({ code, outcomeUnknown }) => [code, outcomeUnknown]),
-      [["unavailable", undefined], ["unavailable", undefined], ["timeout", true]]);
+      [["unavailable", undefined], ["unavailable", undefined], ["timeout", true], ["timeout", true]]);
     assert.deepEqual(proxy.sizes(), ["alone"]);
   });
 
