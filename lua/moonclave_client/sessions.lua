@@ -49,6 +49,7 @@ function M.use_key(call, key, session)
 end
 
 ---@param host table
+---@return integer?
 local function process_id(host) return host.process_id and host.process_id() end
 
 -- Returns an idle session, and drops those that cannot be used. Their age is measured by the wall
