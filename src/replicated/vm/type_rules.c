@@ -482,6 +482,8 @@ static bool is_other_table(lua_State *L, const struct type_rule *rule)
 static bool check_type(struct walk *walk, const struct type_rule *rule, const struct place *place)
 {
     lua_State *L = walk->L;
+    if (rule->kind == TYPE_INTEGER && lua_isinteger(L, -1)) return true;
+
     const struct declared_type *type = &types[rule->kind];
     const int given = lua_type(L, -1);
     bool fits = given == type->accepted;
