@@ -103,6 +103,14 @@ describe("with this release", () => {
     assert.match(proxy.requests[0].url, /^\/v1\/command\/add\?timeout=/);
   });
 
+  test("many queries go in two requests if none is in flight, and commands in one", async t => {
+    const { proxy, add, echo } = await start(t);
+    assert.deepEqual(await all(40, i => echo(i)), from(0, 40));
+    assert.deepEqual(proxy.sizes(), [20, 20]);
+    await all(40, i => add({ key: "k" + i }));
+    assert.deepEqual(proxy.sizes(), [40]);
+  });
+
   test("calls from separate callbacks of one iteration share a request", async t => {
     const { proxy, echo } = await start(t);
     assert.deepEqual(await all(3, i => new Promise(resolve => setImmediate(() => resolve(echo(i))))), from(0, 3));

@@ -69,7 +69,7 @@ end
 describe("the JavaScript client #extra", function()
   cluster.it(
     "gathers calls and uses sessions, and applies each command once",
-    function() assert.equal(26, run("with this release", cluster.program)) end
+    function() assert.equal(27, run("with this release", cluster.program)) end
   )
 
   cluster.it("sends single requests with keys to a node of 1.2.0", function()
