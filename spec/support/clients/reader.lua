@@ -237,12 +237,13 @@ function reader:type(command, shown, varies)
   if only_reads or command:find "^curl" and not command:find " %-[dX] " then
     return cluster.eventually(shown, prints_it)
   end
-  -- A follower that has just started rejects requests until it has caught up.
+  -- A node that has just started may not listen yet, and rejects requests until it has caught up.
   local printed, output
   cluster.eventually("the node has caught up", function()
     printed, output = prints_it()
     local is_starting = output:find "does not have the app yet"
       or output:find "has not caught up since its start"
+      or output:find "no node responds %(Connection refused%)"
     return printed or not is_starting, output
   end)
   assert(printed, output)
