@@ -164,7 +164,7 @@ test("ends a call in time while it waits for a token, and while garbage is colle
   t.after(() => clearInterval(collector));
   await assert.rejects(client(t, { token: "down", timeout: 0.2 }).query("me"));
   const waiting = client(t, { token: () => new Promise(() => {}), timeout: 0.01 });
-  await assert.rejects(waiting.command("caller"), { name: "TimeoutError" });
+  await assert.rejects(waiting.command("caller"), { code: "unavailable" });
 });
 
 test("keeps no memory for requests that have ended", async t => {
