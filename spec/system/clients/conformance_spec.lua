@@ -666,12 +666,12 @@ describe("every client library #extra", function()
     local flags = { "--idempotency-bytes-max=1MiB" }
     local small <close> =
       cluster.started { app = "spec/system/clients/fsm.lua", nodes = 1, flags = flags }
-    local call = { "command", "echo", { text = ("x"):rep(1000) } }
+    local echo = { "command", "echo", { text = ("x"):rep(1000) } }
     local steps =
-      { { calls = { call }, rounds = 40 }, { calls = { call }, times = 50, rounds = 30 } }
+      { { calls = { echo }, rounds = 40 }, { calls = { echo }, times = 50, rounds = 30 } }
     local url = "http://127.0.0.1:" .. small.nodes.n1.http_port
     local outcomes = t.start("series", t.name, steps, nil, url):await("outcomes", 2)
-    assert.same({ 1500, call[3] }, { #outcomes, outcomes[1500] })
+    assert.same({ 1500, echo[3] }, { #outcomes, outcomes[1500] })
     local metrics = small:http("n1", "GET", "/metrics").body
     assert.is_true(tonumber(metrics:match "\nmoonclave_session_bytes (%d+)") < 120000)
   end)

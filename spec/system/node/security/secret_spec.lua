@@ -22,6 +22,7 @@ local OPERATIONS = {
   { "operate", "command/$failures.retry", "POST", "/v1/failures/retry" },
   { "operate", "command/$failures.dismiss", "POST", "/v1/failures/dismiss" },
   { "operate", "query/$failures", "GET, HEAD", "/v1/failures" },
+  { "read", nil, "POST", "/v1/command/$calls" },
   { "write", "command/", "POST", "/v1/command/", name = "none" },
   { "operate", "query/$sql", "POST", "/v1/sql" },
   { "read", "query/", "GET, HEAD, POST", "/v1/query/", name = "none" },
