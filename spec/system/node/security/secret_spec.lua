@@ -316,6 +316,7 @@ describe("a cluster with a secret", function()
           local wanted = row[1] == "anybody" and 200
             or row.name == "none" and RANK[row[1]] <= RANK.write and 403
             or (row[4] == "/v1/sql" or row[4] == "/v1/exec" or row[4]:find "^/v1/failures") and 403
+            or row[4] == "/v1/command/$calls" and 403
             or row[4] == "/v1/live" and 400
             or 401
           assert.equal(
