@@ -182,12 +182,13 @@ local function coverage()
   -- A library that has met an earlier release does not gather for a minute.
   local least = options.old == "" and counts.all / 2 or 1
   if counts.gathered < least then return nil, "too few commands were gathered" end
-  if counts.in_sessions < least then return nil, "too few commands used sessions" end
+  if options.old == "" and counts.in_sessions < least then
+    return nil, "too few commands used sessions"
+  end
   return counts
 end
 
 local function await_coverage()
-  if options.old ~= "" then t:lead "n1" end -- An older leader never reports a sequence as unused.
   local counts = t:await("the run has covered everything", coverage)
   t:count("commands gathered", counts.gathered)
   t:count("commands in sessions", counts.in_sessions)

@@ -217,7 +217,7 @@ static int fill(lua_State *L)
 
 static int body(lua_State *L)
 {
-    static const char *const names[] = {"open", "renew", "close", NULL};
+    static const char *const names[] = {"open", "renew", "close", "spare", NULL};
     struct buffer bytes = {0};
     enum session_action action = (enum session_action)luaL_checkoption(L, 1, NULL, names);
     session_body_write(&bytes, action, (uint64_t)luaL_optinteger(L, 2, 0));

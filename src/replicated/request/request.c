@@ -221,6 +221,7 @@ static const char *const actions[] = {
     [SESSION_OPEN] = "open",
     [SESSION_RENEW] = "renew",
     [SESSION_CLOSE] = "close",
+    [SESSION_OPEN_SPARE] = "spare",
 };
 
 void session_body_write(struct buffer *out, enum session_action action, uint64_t acknowledged)

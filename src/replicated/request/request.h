@@ -124,11 +124,11 @@ bool reply_is_final(const struct reply *reply);
 enum error_code request_key(struct request *request, struct slice key, uint64_t nth,
                             struct error *error);
 
-enum session_action { SESSION_OPEN, SESSION_RENEW, SESSION_CLOSE };
+enum session_action { SESSION_OPEN, SESSION_RENEW, SESSION_CLOSE, SESSION_OPEN_SPARE };
 
 /* The body of a SESSION request, which becomes its entry's payload: ["open"], ["renew",
- * acknowledged] or ["close"]. The client has received the replies up to sequence `acknowledged`,
- * and will not ask for them again. */
+ * acknowledged], ["close"] or, from level 8 on, ["spare"]. The client has received the replies up
+ * to sequence `acknowledged`, and will not ask for them again. */
 void session_body_write(struct buffer *out, enum session_action action, uint64_t acknowledged);
 /* Parses such a body. Returns false if it is not valid. */
 bool session_body_read(struct slice body, enum session_action *action, uint64_t *acknowledged);

@@ -269,6 +269,13 @@ describe("a session of a client library", function()
     assert.equal(400, open_session(c, "?sparse"))
   end)
 
+  cluster.it("is not spare while a node of 1.2.0 could take its key for a new one", function()
+    local c <close> = started(1, "--initial-level=7")
+    assert.equal(429, open_session(c, "?spare"))
+    expect.exit(0, cluster.moonclave("upgrade", "finalize", "--addr", c:address "n1", "--yes"))
+    assert.is_string(open_session(c, "?spare"))
+  end)
+
   cluster.it("calls a command unused only if it has certainly not been applied", function()
     local c <close> = started(1)
     local function is_unused(session, sequence)

@@ -1,4 +1,5 @@
 -- Clusters of the real earlier releases that go to level 7, and what that level rejects and adds.
+local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local from_1_0 = require "support.compatibility.upgrades.from_1_0"
@@ -29,7 +30,8 @@ return fsm]]
 local UNSAFE, SAFE = APP:format("", ""), APP:format("", "from = 0,")
 local TAGGED =
   APP:format([[tags = { type = "list", items = "string", default = { "it's" } }]], "from = 0,")
-local FINDING = "at level 7, fsm.lua:7 would fail: [^\n]*`from = null`"
+local NEWEST = channel.level_max
+local FINDING = "at level %d, fsm.lua:7 would fail: [^\n]*`from = null`"
 
 local function call(c, path, arguments)
   return json.decode(cluster.eventually(path .. " succeeds", function()
@@ -49,7 +51,7 @@ local function add_rows(c)
 end
 
 from_1_0.it(
-  "level 5 goes to 7 in one finalize, once its ranges have a `from` #extra",
+  "level 5 goes to the newest in one finalize, once its ranges have a `from` #extra",
   function()
     local c <close> = from_1_0.cluster { nodes = 1, fsm = UNSAFE }
     add_rows(c)
@@ -66,7 +68,7 @@ from_1_0.it(
 
     expect.exit(0, deploy(c, SAFE))
     local raised = json.decode(c:must(c.new, "upgrade", "finalize", "--yes", "--json"))
-    assert.same({ 5, 7 }, { raised.previous_level, raised.level })
+    assert.same({ 5, NEWEST }, { raised.previous_level, raised.level })
     assert.equal(2, call(c, "query/due").id)
     assert.matches(FINDING, c:must(c.new, "rollback", "--dry-run"))
 
@@ -126,7 +128,7 @@ from_1_0.it(
     )
     assert.matches("needs level 7.*upgrade n2", expect.exit(1, deploy(c, TAGGED)))
     restart("n2", c.new)
-    assert.matches("now at level 7", finalize())
+    assert.matches("now at level " .. NEWEST, finalize())
 
     expect.exit(0, deploy(c, TAGGED))
     c:must(c.new, "rollback", "--yes")
@@ -149,7 +151,7 @@ from_1_0.it(
     for _, old in ipairs { c.old, OLD } do
       for _, words in ipairs { c:arguments "n1", { "restore", "--verify", c:path "new.backup" } } do
         assert.matches(
-          "level 7, .*The data is intact",
+          "level " .. NEWEST .. ", .*The data is intact",
           expect.exit(1, cluster.execute(old, words))
         )
       end

@@ -250,6 +250,31 @@ describe("a session", function()
     assert.are.equal("ok", try_open(s, 5))
   end)
 
+  for limit, case in pairs {
+    sessions_max = { value = 2, reply = "r" },
+    session_bytes_max = { value = 65536, reply = ("x"):rep(66000) },
+  } do
+    it("is kept for as long as a key at " .. limit .. " if it is a spare one", function()
+      local settings = { [limit] = case.value, session_timeout_ms = 3600 * SECOND }
+      local s = machine(settings)
+      assert.equal("ok", (s:session { index = 3, body = sessions.body "spare" }))
+      open(s, 4)
+      assert.equal("ok", command_code(s, 3, 1, case.reply))
+      s = assert(sessions.decode(s:encode(), settings))
+
+      s:advance(1300 * SECOND)
+      try_open(s, 5)
+      assert.equal("overloaded", try_open(s, 6))
+      assert.equal("session_expired", command_code(s, 4, 1))
+      assert.equal("ok again", command_code(s, 3, 1))
+
+      s:advance(1601 * SECOND)
+      open(s, 7)
+      open(s, 8)
+      assert.equal("session_expired", command_code(s, 3, 1))
+    end)
+  end
+
   it("is evicted in the same order after a snapshot, even if last uses are tied", function()
     local before = machine { sessions_max = 3 }
     for id = 3, 5 do

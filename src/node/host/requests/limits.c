@@ -1,6 +1,7 @@
 /* Reports how much of each limit the host and its machine use (base/limits.h). */
 #include "node/host/requests/internal.h"
 
+#include "base/level.h"
 #include "node/host/snapshot/snapshot.h"
 
 void limits_poll(struct host *host)
@@ -29,7 +30,8 @@ bool host_has_spare_session(const struct host *host)
 {
     const struct settings *settings = &host->settings;
     const struct sessions_use use = sessions_recent(&host->replica.system.sessions);
-    return use.count < settings->sessions_max / 2 && use.bytes < settings->session_bytes_max / 2 &&
+    return settings->level >= LEVEL_1_3 && use.count < settings->sessions_max / 2 &&
+           use.bytes < settings->session_bytes_max / 2 &&
            settings->session_timeout_ms >= settings->idempotency_min_ms;
 }
 

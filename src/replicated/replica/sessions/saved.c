@@ -75,9 +75,11 @@ static bool read_session(const struct sessions *sessions, struct state_key key,
     struct state_value owner = state_get(table, state_key_text("owner"));
     struct state_value rank = state_get(table, state_key_text("rank"));
     struct state_table *replies = state_get_table(table, state_key_text("replies"));
-    if (state_count(table) != 5 || active.type != STATE_INTEGER || floor.type != STATE_INTEGER ||
-        floor.integer < 0 || owner.type != STATE_INTEGER || rank.type != STATE_INTEGER ||
-        replies == NULL || (uint64_t)active.integer > sessions->clock_ms)
+    const bool is_spare = state_get(table, state_key_text("spare")).type == STATE_INTEGER;
+    if (state_count(table) != 5u + is_spare || active.type != STATE_INTEGER ||
+        floor.type != STATE_INTEGER || floor.integer < 0 || owner.type != STATE_INTEGER ||
+        rank.type != STATE_INTEGER || replies == NULL ||
+        (uint64_t)active.integer > sessions->clock_ms)
         return false;
 
     struct state_cursor cursor;

@@ -3,6 +3,7 @@
 #include "replicated/replica/sessions/internal.h"
 
 #include "base/hash.h"
+#include "base/level.h"
 #include "base/limits.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
@@ -224,6 +225,7 @@ void sessions_attach(struct sessions *sessions, uint64_t id, struct state_table 
     session->owner = (uint64_t)state_get(table, state_key_text("owner")).integer;
     session->active_ms = (uint64_t)state_get(table, state_key_text("active")).integer;
     session->rank = (uint64_t)state_get(table, state_key_text("rank")).integer;
+    session->is_spare = state_get(table, state_key_text("spare")).type == STATE_INTEGER;
     session->highest = session->floor;
     session->bytes = SESSION_COST + bytes_below(session, INT64_MAX);
 
@@ -319,15 +321,24 @@ static void raise_floor(struct sessions *sessions, struct session *session, uint
 
 /* ---- ending sessions ---- */
 
-/* Closes the least recently used session if it has been idle for at least `idle_ms_min`. Returns
- * whether it did. */
-static bool close_idle(struct sessions *sessions, uint64_t idle_ms_min)
+/* Returns the first session from `slot` on that may be evicted, or null. */
+static struct session *next_idle(const struct sessions *sessions, uint32_t slot)
 {
-    if (sessions->oldest == 0) return false;
-    struct session *session = &sessions->slots[sessions->oldest - 1];
-    if (sessions->clock_ms - session->active_ms < idle_ms_min) return false;
-    close_session(sessions, session);
-    return true;
+    for (; slot != 0; slot = sessions->slots[slot - 1].next) {
+        struct session *session = &sessions->slots[slot - 1];
+        const uint64_t idle_ms = sessions->clock_ms - session->active_ms;
+        if (idle_ms < SESSION_IDLE_MS) break;
+        if (!session->is_spare || idle_ms > sessions->keys.min_ms) return session;
+    }
+    return NULL;
+}
+
+/* Evicts the least recently used session that is idle. Returns false if there is none. */
+static bool close_idle(struct sessions *sessions)
+{
+    struct session *session = next_idle(sessions, sessions->oldest);
+    if (session != NULL) close_session(sessions, session);
+    return session != NULL;
 }
 
 /* Evicts idle sessions until they hold less than `bytes_max`. Returns false if too few sessions are
@@ -335,7 +346,7 @@ static bool close_idle(struct sessions *sessions, uint64_t idle_ms_min)
 static bool free_space(struct sessions *sessions, uint64_t bytes_max)
 {
     while (sessions->bytes.total >= bytes_max) {
-        if (!close_idle(sessions, SESSION_IDLE_MS)) return false;
+        if (!close_idle(sessions)) return false;
     }
     return true;
 }
@@ -353,9 +364,8 @@ static bool free_share(struct sessions *sessions, const struct shares *shares, u
 {
     uint32_t slot = sessions->oldest;
     while (owner & CLIENT_TOKEN && fills_share(shares, owner, max)) {
-        if (slot == 0) return false;
-        struct session *session = &sessions->slots[slot - 1];
-        if (sessions->clock_ms - session->active_ms < SESSION_IDLE_MS) return false;
+        struct session *session = next_idle(sessions, slot);
+        if (session == NULL) return false;
         slot = session->next;
         if (shares_of(shares, session->owner) >= shares_of(shares, owner))
             close_session(sessions, session);
@@ -367,8 +377,11 @@ void sessions_advance(struct sessions *sessions, const struct settings *settings
 {
     uint64_t passed_ms = clock_ms > sessions->clock_ms ? clock_ms - sessions->clock_ms : 0;
     sessions->clock_ms += passed_ms;
-    while (close_idle(sessions, settings->session_timeout_ms))
-        continue;
+    while (sessions->oldest != 0) {
+        struct session *oldest = &sessions->slots[sessions->oldest - 1];
+        if (sessions->clock_ms - oldest->active_ms < settings->session_timeout_ms) break;
+        close_session(sessions, oldest);
+    }
     idempotency_advance(&sessions->keys, settings, passed_ms);
 }
 
@@ -705,7 +718,7 @@ static void write_session(const struct sessions *sessions, const struct settings
 }
 
 static bool open_session(struct sessions *sessions, const struct settings *settings, uint64_t id,
-                         uint64_t owner, enum error_code *code, struct buffer *reply)
+                         uint64_t owner, bool is_spare, enum error_code *code, struct buffer *reply)
 {
     if (!free_share(sessions, &sessions->count, owner, settings->sessions_max))
         return reject_share(LIMIT_SESSIONS, code, reply);
@@ -713,7 +726,7 @@ static bool open_session(struct sessions *sessions, const struct settings *setti
         return reject_share(LIMIT_SESSION_REPLIES, code, reply);
 
     while (sessions->count.total >= settings->sessions_max) {
-        if (close_idle(sessions, SESSION_IDLE_MS)) continue;
+        if (close_idle(sessions)) continue;
         return outcome_reject(
             code, reply, ERROR_OVERLOADED,
             "%" PRIu64 " sessions were used within the last second, and sessions_max is %" PRIu64
@@ -735,6 +748,7 @@ static bool open_session(struct sessions *sessions, const struct settings *setti
     put(sessions, table, state_key_text("floor"), state_integer(0));
     put(sessions, table, state_key_text("owner"), state_integer((int64_t)owner));
     put(sessions, table, state_key_text("rank"), state_integer((int64_t)next_rank(sessions)));
+    if (is_spare) put(sessions, table, state_key_text("spare"), state_integer(1));
     state_make_table(sessions->tree, table, state_key_text("replies"));
     state_commit(sessions->tree);
 
@@ -768,9 +782,11 @@ enum error_code sessions_apply(struct sessions *sessions, const struct settings 
     enum error_code code = ERROR_OK;
     uint64_t acknowledged;
     if (!session_body_read(entry->payload.bytes, &action, &acknowledged)) return ERROR_VERSION;
-    if (action == SESSION_OPEN) {
-        open_session(sessions, settings, id_offset + entry->index, entry->provenance.owner, &code,
-                     reply);
+    const bool is_spare = action == SESSION_OPEN_SPARE;
+    if (is_spare && settings->level < LEVEL_1_3) return ERROR_VERSION;
+    if (action == SESSION_OPEN || is_spare) {
+        open_session(sessions, settings, id_offset + entry->index, entry->provenance.owner,
+                     is_spare, &code, reply);
     } else if (action == SESSION_RENEW) {
         renew_session(sessions, settings, entry, acknowledged, &code, reply);
     } else {

@@ -29,12 +29,13 @@
  * exceed a limit of bytes by its own size. At sessions_max or session_bytes_max the least recently
  * used sessions are evicted, which ends them as if they had expired. A session that was used within
  * SESSION_IDLE_MS is never evicted, so that too many busy clients do not evict each other for ever.
+ * A spare session, which a client library uses in place of keys, is safe for as long as a key is.
  * The new command or session is then rejected (OVERLOADED). A token that has filled its share
  * (shares.h) of either limit evicts only sessions of owners that hold at least as much.
  *
  * The replicated part is a state tree {keys = {position -> block}, open = {id -> {active, floor,
- * owner, rank, replies}}, shares_even, shares_odd}, with an incremental hash and canonical bytes.
- * The list of sessions beside it is rebuilt from it.
+ * owner, rank, replies, spare}}, shares_even, shares_odd}, with an incremental hash and canonical
+ * bytes. Only a spare session has `spare`. The list of sessions is rebuilt from the tree.
  */
 #ifndef MOONCLAVE_REPLICATED_REPLICA_SESSIONS_SESSIONS_H
 #define MOONCLAVE_REPLICATED_REPLICA_SESSIONS_SESSIONS_H
@@ -62,6 +63,7 @@ struct session {
     uint64_t highest; /* the highest sequence run; at least `floor` */
     uint64_t lowest;  /* no kept reply has a lower sequence; this only saves searches */
     size_t bytes;
+    bool is_spare;
     struct state_table *table, *replies;
     uint32_t previous, next; /* slot + 1, ordered by last use; `next` also links free slots */
 };
