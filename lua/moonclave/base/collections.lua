@@ -76,4 +76,13 @@ function M.equal(a, b)
   return true
 end
 
+--- Returns the items of a list for which `accepts` returns true.
+function M.filter(list, accepts)
+  local accepted = {}
+  for _, item in ipairs(list) do
+    if accepts(item) then accepted[#accepted + 1] = item end
+  end
+  return accepted
+end
+
 return M

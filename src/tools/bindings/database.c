@@ -12,8 +12,6 @@
  *       their order. Calls take(rows, number of the last) with the rows in the form that
  *       formats.lua describes, where the first has the given number. `fault` is nil, or
  *       { number, key, why } for a value that cannot be read.
- *   database:fingerprint() -> text
- *       Returns a hash of the primary keys of all rows that were read, in their order.
  */
 #include "tools/bindings/cells/values.h"
 #include "tools/bindings/common/fields.h"
@@ -28,7 +26,6 @@
 struct database {
     sqlite3 *connection;
     sqlite3_stmt *statement;
-    uint64_t fingerprint;
 };
 
 static void check(lua_State *L, const struct database *database, int status)
@@ -107,14 +104,6 @@ static enum error_code write_value(const struct cell_style *style, const struct 
     return ERROR_OK;
 }
 
-static bool is_in_key(const struct sql_table *table, uint32_t position)
-{
-    for (uint32_t i = 0; i < table->key_count; i++) {
-        if (table->key[i] == position) return true;
-    }
-    return false;
-}
-
 /* Appends the values of the current row. Returns the column at fault, or null. */
 static const struct sql_column *write_values(struct database *database,
                                              const struct cell_style *style,
@@ -123,12 +112,8 @@ static const struct sql_column *write_values(struct database *database,
 {
     for (uint32_t i = 0; i < table->column_count; i++) {
         const struct sql_column *column = &table->columns[i];
-        const size_t start = out->size;
         if (write_value(style, column, database->statement, (int)i, out, error) != ERROR_OK)
             return column;
-        if (!is_in_key(table, i)) continue;
-        database->fingerprint =
-            hash_seeded(out->data + start, out->size - start, database->fingerprint);
     }
     return NULL;
 }
@@ -178,12 +163,6 @@ static int read_rows(lua_State *L)
     return 1 + cell_push_time_columns(L, style);
 }
 
-static int fingerprint(lua_State *L)
-{
-    const struct database *database = luaL_checkudata(L, 1, DATABASE);
-    return push_hex(L, database->fingerprint);
-}
-
 static int open_database(lua_State *L)
 {
     const char *path = luaL_checkstring(L, 1);
@@ -207,9 +186,11 @@ static int close_database(lua_State *L)
 
 int luaopen_moonclave_database(lua_State *L)
 {
-    static const luaL_Reg methods[] = {{"select", select_rows},      {"read", read_rows},
-                                       {"fingerprint", fingerprint}, {"__close", close_database},
-                                       {"__gc", close_database},     {NULL, NULL}};
+    static const luaL_Reg methods[] = {{"select", select_rows},
+                                       {"read", read_rows},
+                                       {"__close", close_database},
+                                       {"__gc", close_database},
+                                       {NULL, NULL}};
     static const luaL_Reg functions[] = {{"open", open_database}, {NULL, NULL}};
     define_type(L, DATABASE, methods);
     luaL_newlib(L, functions);

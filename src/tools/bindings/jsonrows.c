@@ -11,6 +11,8 @@
  *       in the form that formats.lua describes. `fault` is nil, or describes the row after them as
  *       { number, key, why }. It lacks `key` if the whole row is wrong, and `why` if the table has
  *       no such column.
+ *   reader:absent() -> names, uneven
+ *       Returns the columns that a row has lacked so far, and one of them that another row has had.
  *   reader:time_columns() -> names
  */
 #include "tools/bindings/cells/values.h"
@@ -41,6 +43,8 @@ struct reader {
     struct scan scan;
     int64_t number;     /* of the last line or element */
     size_t line_breaks; /* before the next element */
+
+    bool was_given[ROWS_COLUMNS_MAX], was_absent[ROWS_COLUMNS_MAX];
 
     /* The row that is being read. */
     struct slice text;
@@ -222,6 +226,7 @@ static bool read_row(struct reader *reader, struct slice text)
     mp_write_array(&reader->rows, 1 + table->column_count);
     mp_write_integer(&reader->rows, reader->number);
     for (uint32_t i = 0; i < table->column_count; i++) {
+        (reader->values[i].is_given ? reader->was_given : reader->was_absent)[i] = true;
         if (write_value(reader, &table->columns[i], reader->values[i].item) == ERROR_OK) continue;
         buffer_append_slice(&reader->key, table->columns[i].name);
         reader->fault = BAD_VALUE;
@@ -345,6 +350,20 @@ static int free_reader(lua_State *L)
     return 0;
 }
 
+static int absent(lua_State *L)
+{
+    const struct reader *reader = luaL_checkudata(L, 1, READER);
+    const struct sql_column *uneven = NULL;
+    lua_newtable(L);
+    for (uint32_t i = 0; i < reader->table->column_count; i++) {
+        if (!reader->was_absent[i]) continue;
+        push_slice(L, reader->table->columns[i].name);
+        append_item(L);
+        if (reader->was_given[i]) uneven = &reader->table->columns[i];
+    }
+    return uneven == NULL ? 1 : 1 + push_slice(L, uneven->name);
+}
+
 static int time_columns(lua_State *L)
 {
     const struct reader *reader = luaL_checkudata(L, 1, READER);
@@ -353,8 +372,11 @@ static int time_columns(lua_State *L)
 
 int luaopen_moonclave_jsonrows(lua_State *L)
 {
-    static const luaL_Reg methods[] = {
-        {"read", read_piece}, {"time_columns", time_columns}, {"__gc", free_reader}, {NULL, NULL}};
+    static const luaL_Reg methods[] = {{"read", read_piece},
+                                       {"absent", absent},
+                                       {"time_columns", time_columns},
+                                       {"__gc", free_reader},
+                                       {NULL, NULL}};
     static const luaL_Reg functions[] = {{"new", new_reader}, {NULL, NULL}};
     define_type(L, READER, methods);
     luaL_newlib(L, functions);

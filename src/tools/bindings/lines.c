@@ -19,10 +19,12 @@
  *       before one of more than `bytes_max` bytes. `keys` has the last key of each path, and
  *       `shapes` has the shape of each value (shape.lua). Unless `key_set` is nil, it gets the
  *       paths, the first of them with `number`.
+ *   hash(text, seed) -> integer          See hash_seeded in base/hash.h.
  *   keeps_digits(float, text) -> boolean See cell_float_keeps_digits in cells/cells.h.
  *   checker(schema, level) -> checker    See import/checker.h.
  *   key_set() -> key_set                 See import/key_set.h.
  */
+#include "base/hash.h"
 #include "tools/bindings/cells/cells.h"
 #include "tools/bindings/common/fields.h"
 #include "tools/bindings/import/checker.h"
@@ -252,11 +254,23 @@ static int scan_records(lua_State *L)
     return 2;
 }
 
+static int hash(lua_State *L)
+{
+    const struct slice text = check_slice(L, 1);
+    const uint64_t seed = (uint64_t)luaL_checkinteger(L, 2);
+    lua_pushinteger(L, (lua_Integer)hash_seeded(text.data, text.size, seed));
+    return 1;
+}
+
 int luaopen_moonclave_lines(lua_State *L)
 {
-    static const luaL_Reg functions[] = {
-        {"from_json", from_json}, {"keeps_digits", keeps_digits}, {"scan_records", scan_records},
-        {"checker", checker_new}, {"key_set", key_set_new},       {NULL, NULL}};
+    static const luaL_Reg functions[] = {{"from_json", from_json},
+                                         {"keeps_digits", keeps_digits},
+                                         {"scan_records", scan_records},
+                                         {"checker", checker_new},
+                                         {"key_set", key_set_new},
+                                         {"hash", hash},
+                                         {NULL, NULL}};
     checker_define(L);
     key_set_define(L);
     luaL_newlib(L, functions);

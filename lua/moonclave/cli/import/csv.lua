@@ -66,6 +66,7 @@ return function(_, schema, options, sink)
       if piece and #head < HEAD_BYTES then return end
       header = headers.find(head, not piece, schema[name], options, sink.reject)
       check_titles(header, new_reader, sink)
+      sink.tables { [name] = header.absent }
       reader, text, at = new_reader(header.next_line), head, header.after
     end
 
@@ -75,6 +76,5 @@ return function(_, schema, options, sink)
     if not piece then feed(nil) end
   end)
   write_notes(header, reader:empty_rows(), sink)
-  formats.note_absent(sink, name, header.absent, options.mode)
   formats.note_times(sink, name, reader:time_columns())
 end

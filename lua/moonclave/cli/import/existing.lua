@@ -1,6 +1,6 @@
 -- Looks up which keys and rows a running cluster has, for the plan of an import. Commands continue
--- meanwhile, so a response may be out of date when the import writes. The writes of `--mode
--- missing` therefore check again when they are applied (src/replicated/fsm/features/import.c).
+-- meanwhile, so a response may be out of date when the import writes. Writes that must replace
+-- nothing therefore check again when they are applied (src/replicated/fsm/features/import.c).
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local json = require "moonclave.json"
@@ -86,6 +86,12 @@ function M:count_rows(name)
     return nil
   end
   return ("%s%s"):format(count == COUNTED_ROWS_MAX and "at least " or "", plural(count, "row"))
+end
+
+-- Returns true if an SQL table has more than `count` rows.
+function M:has_more_rows(name, count)
+  local statement = ('SELECT 1 FROM "%s" LIMIT 1 OFFSET ?'):format(name)
+  return sql.select(self.cluster, statement, { count }, {})[1] ~= nil
 end
 
 -- Returns the number of failed timers.

@@ -17,7 +17,11 @@ local program = require "moonclave.program"
 --- `rows` takes the name of an SQL table, and some of its rows in the order of the file. Each row
 --- is a msgpack array: its position (places.lua), and then a value for each declared column, in the
 --- order of the schema. A nil stands for a value that the file lacks.
+---
+--- Before any rows, `tables` takes all imported tables, each with the columns that the file
+--- lacks. A reader that finds further such columns later calls it again.
 ---@class ImportSink
+---@field tables fun(absent: table<string, string[]>)
 ---@field rows fun(table_name: string, rows: string)
 ---@field note fun(text: string) adds a line to the summary
 ---@field places fun(fields: table) sets fields of the plan's ImportPlaces
@@ -103,19 +107,6 @@ function M.note_times(sink, name, columns)
   if not columns[1] then return end
   local text = "converts: the times in these columns of %s to milliseconds since 1970: %s"
   sink.note(text:format(name, table.concat(columns, ", ")))
-end
-
---- Adds a line to the summary that names the columns of a table which the file lacks, if any.
----@param sink ImportSink
----@param name string
----@param columns string[]
----@param mode string? the value of --mode
-function M.note_absent(sink, name, columns, mode)
-  if not columns[1] then return end
-  local text =
-    "these columns of %s are not read from the file, and get their defaults or NULL%s: %s"
-  local loss = mode == "replace" and ", which erases their values in overwritten rows" or ""
-  sink.note(text:format(name, loss, table.concat(columns, ", ")))
 end
 
 -- ---- text ----
@@ -239,7 +230,10 @@ function M.choose(options, schema)
   local declared = not options.keys[2] and schema[options.keys[1]] or nil
   options.format = options.format or format_of(options, declared)
   check_flags(options)
-  if options.format == "export" then return end
+  if options.format == "export" then
+    if options.mode ~= "update" and options.mode ~= "mirror" then return end
+    flags.usage("--mode %s is for CSV, plain JSON and SQLite: use --mode replace", options.mode)
+  end
 
   if declared then
     options.table = options.keys[1]

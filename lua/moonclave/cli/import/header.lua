@@ -156,6 +156,9 @@ local function assign_fields(header, declared, options)
   end
 
   local needed = lacking(declared, positions)
+  if options.mode == "update" then -- Only new rows need the other columns.
+    needed = collections.filter(declared.key, function(name) return not positions[name] end)
+  end
   if needed[1] then
     local why = "the header lacks %s, which every row of %s needs"
     return why:format(table.concat(needed, ", "), options.table)
@@ -163,9 +166,7 @@ local function assign_fields(header, declared, options)
 
   header.fields, header.absent = fields, {}
   for _, column in ipairs(declared.columns) do
-    if not (positions[column.name] or column.fill or column.computed) then
-      table.insert(header.absent, column.name)
-    end
+    if not positions[column.name] then table.insert(header.absent, column.name) end
   end
 end
 

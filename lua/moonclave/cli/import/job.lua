@@ -28,7 +28,7 @@ local CONFLICTS = { duplicate = true, missing_parent = true }
 -- (src/node/tables/control/rows_file/writes.c).
 local UNWRITTEN_BYTES, WRITE_WAIT_S = 3 << 19, 2
 
--- Returns an empty batch (spool.lua) for the lines that the mode "missing" may skip.
+-- Returns an empty batch (spool.lua) for the lines that may be skipped.
 ---@return table
 local function new_rejected()
   return {
@@ -103,9 +103,10 @@ end
 ---@param is_abandoned boolean?
 ---@return string
 local function warning_of(job, is_abandoned)
-  if not job.plan:replaces() then return "" end
   local text, record = ". Until then, the replaced tables may be incomplete", job.record
-  if not (record.keys or record.tables) then return text end
+  if not (record.keys or record.tables) then
+    return (job.plan.replaced[1] or next(job.plan.emptied)) and text or ""
+  end
   if is_abandoned then return text .. ", and are no longer locked" end
   return text .. ", and commands cannot use them. `moonclave import --abandon` unlocks them"
 end
@@ -134,7 +135,14 @@ local function stop(job, code, why, first, unsure)
     done = done .. ", and no others"
   end
   if not done then M.withdraw(job, code, why) end
-  fail(code, "%s. %s. To continue, add --from %d%s", why, done, first, warning_of(job))
+  fail(
+    code,
+    "%s. %s. To continue, add --from %d%s",
+    why,
+    done,
+    math.max(first, 1),
+    warning_of(job)
+  )
 end
 
 -- Raises the error of an import that another operation has ended (src/replicated/replica/import.c).
@@ -164,7 +172,7 @@ end
 ---@param err table
 ---@return boolean?
 local function may_skip(plan, number, err)
-  if plan.mode ~= "missing" then return false end
+  if plan.mode ~= "missing" then return err.reason == "key_written" end
   return CONFLICTS[err.code] or err.reason == "key_written" and not plan.opening_lines[number]
 end
 
@@ -180,7 +188,8 @@ local function skip(job, batch, position, err)
     job.skipped,
     { line = line, last_line = last, code = code, message = err.message }
   )
-  local count = is_row and batch.counts[position] or 1 + #(job.plan.attached[line] or {})
+  local count = (is_row or not job.plan.mode) and batch.counts[position]
+    or 1 + #(job.plan.attached[line] or {})
   job.skipped_count = job.skipped_count + count
   local places = job.plan.places
   local where = last > line and places:span(line, last) or places:name(line)
@@ -355,8 +364,9 @@ local function check_gap(plan, name, records)
     return why:format(plan.places.unit, plan.from)
   end
   if fingerprint ~= plan.places.fingerprint then
-    return "the file has other rows than when its import stopped, so --from might leave out "
-      .. "the wrong ones: use --mode missing instead, which adds the rows that the cluster lacks"
+    return "the file has changed since its import stopped, or is read with other flags or by "
+      .. "another release, so --from might leave out the wrong rows: import the whole file again. "
+      .. "--mode missing adds only what the cluster lacks"
   end
   if line > plan.last_passed or plan.mode == "missing" and not has_locks then return nil end
 

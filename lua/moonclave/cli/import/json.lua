@@ -36,7 +36,7 @@ end
 
 ---@type ImportReader
 return function(_, schema, options, sink)
-  local name, reader, wrapper = options.table, nil, nil
+  local name, reader, wrapper, absent_count = options.table, nil, nil, nil
   formats.each_piece(sink.display, options, function(piece)
     if not reader then
       if not piece then return end
@@ -47,6 +47,16 @@ return function(_, schema, options, sink)
     end
 
     local rows, fault = reader:read(piece)
+    local absent, uneven = reader:absent()
+    if uneven and options.mode == "update" then
+      local why = "only some rows have the key %s, so it is unclear whether the others keep their "
+        .. "values: write null there, or import them from a file of their own"
+      sink.reject(nil, why:format(uneven))
+    end
+    if (rows ~= "" or not piece) and #absent ~= absent_count then
+      sink.tables { [name] = absent }
+      absent_count = #absent
+    end
     if rows ~= "" then sink.rows(name, rows) end
     if fault then sink.reject(fault.number, describe(fault, name, schema[name], wrapper)) end
   end)

@@ -5,6 +5,7 @@
 --   { lines, first, tagged }  the lines from the number `first` on, as from_json in
 --                             moonclave.lines returns them
 --   { table, rows }           rows of an SQL table (formats.lua)
+--   { absent }                the argument of the sink's `tables` (formats.lua)
 --   { note }                  a line for the summary
 --   { places }                fields for the plan's `places` (places.lua)
 --   { progress }              a text for the progress bar
@@ -21,10 +22,26 @@ local process = require "moonclave.process"
 
 local LINE_BYTES_MAX = 1 << 27 -- a longer line cannot fit into a command
 local MESSAGE_BYTES = 16384 -- several messages fit into the pipe
+local HASHED_BYTES = 16384
 
 local M = {}
 
 -- ---- the child ----
+
+-- Returns a function that takes the pieces of a text, and returns its fingerprint when it gets nil.
+-- It hashes blocks of one size, because a pipe divides the same text differently each time.
+local function new_fingerprint()
+  local hash, rest = 0, ""
+  return function(piece)
+    if not piece then return ("%016x"):format(line_formats.hash(rest, hash)) end
+    rest = rest .. piece
+    local size = #rest - #rest % HASHED_BYTES
+    for at = 1, size, HASHED_BYTES do
+      hash = line_formats.hash(rest:sub(at, at + HASHED_BYTES - 1), hash)
+    end
+    rest = rest:sub(size + 1)
+  end
+end
 
 -- Returns the first integer of a valid JSON text that does not fit 64 bits.
 local function find_large_integer(text)
@@ -42,10 +59,11 @@ local function reject(text)
 end
 
 -- Calls take(text) with a text that has whole lines. It returns the rest after the last of them.
-local function each_text(display, options, take)
+local function each_text(display, options, fingerprint, take)
   local begun, begun_bytes = {}, 0 -- the pieces of a line whose end has not been read
   formats.each_piece(display, options, function(bytes)
     bytes = bytes or "\n"
+    fingerprint(bytes)
     begun[#begun + 1], begun_bytes = bytes, begun_bytes + #bytes
     if bytes:find("\n", 1, true) then
       local rest = take(table.concat(begun))
@@ -75,10 +93,10 @@ local function convert(text, at, first, plan)
   return { first = first, lines = bytes, tagged = tagged }, count, after
 end
 
-local function send_file(options, plan, send)
+local function send_file(options, plan, fingerprint, send)
   local first, finder = 1, bytea.new(plan.sql_tables, options)
   local display = { wait_text = function(_, text) send(channel.pack { progress = text }) end }
-  local fine, why = pcall(each_text, display, options, function(text)
+  local fine, why = pcall(each_text, display, options, fingerprint, function(text)
     local at, before, objection = 1, nil, nil
     if finder then
       before, objection = finder:find(text)
@@ -98,9 +116,13 @@ local function send_file(options, plan, send)
   if not fine then send(channel.pack { number = first, why = why }) end
 end
 
-local function send_rows(read, options, schema, send)
+local function send_rows(read, options, schema, fingerprint, send)
   local sink = {
-    rows = function(name, rows) send(channel.pack { rows = rows, table = name }) end,
+    tables = function(absent) send(channel.pack { absent = absent }) end,
+    rows = function(name, rows)
+      fingerprint(rows)
+      send(channel.pack { rows = rows, table = name })
+    end,
     note = function(text) send(channel.pack { note = text }) end,
     places = function(fields) send(channel.pack { places = fields }) end,
     reject = function(number, why) error({ number = number or 0, why = why }) end,
@@ -149,6 +171,8 @@ local function add_messages(cluster, child, plan)
   for message in receive, child do
     if message.note then
       table.insert(plan.notes, message.note)
+    elseif message.absent then
+      plan:add_tables(message.absent)
     elseif message.places then
       collections.merge(plan.places, message.places)
     elseif message.lines or message.rows then
@@ -167,8 +191,13 @@ end
 function M.read(cluster, options, plan)
   local read = formats.reader(options)
   local child = process.start(function(send)
-    if read then return send_rows(read, options, plan.sql_tables, send) end
-    send_file(options, plan, send)
+    local fingerprint = new_fingerprint()
+    if read then
+      send_rows(read, options, plan.sql_tables, fingerprint, send)
+    else
+      send_file(options, plan, fingerprint, send)
+    end
+    send(channel.pack { places = { fingerprint = fingerprint() } })
   end)
   local _ <close> = setmetatable({}, {
     __close = function()

@@ -6,7 +6,7 @@
 ---@class ImportPlaces
 ---@field unit "line"|"row"
 ---@field tables? { name: string, first: integer }[] of a database, with their first positions
----@field fingerprint? string changes if the rows of a database get other positions
+---@field fingerprint? string changes if any row or its position does
 local M = {}
 M.__index = M
 
@@ -17,6 +17,7 @@ function M.new() return setmetatable({ unit = "line" }, M) end
 ---@param number integer
 ---@return string
 function M:name(number)
+  if number < 1 then return "the beginning" end
   for i = #(self.tables or {}), 1, -1 do
     local found = self.tables[i]
     if found.first <= number then
@@ -31,6 +32,7 @@ end
 ---@param last integer
 ---@return string
 function M:span(first, last)
+  first = math.max(first, 1)
   if not self.tables then return ("%ss %d to %d"):format(self.unit, first, last) end
   return ("the rows from %s to %s"):format(self:name(first), self:name(last))
 end

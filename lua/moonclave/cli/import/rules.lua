@@ -259,6 +259,8 @@ function M:awaits_parents()
   for _, reference in ipairs(self.references) do
     find_parents(self, reference)
     if reference.waiting[1] then return true end
+    local is_refilled = reference.parent.emptied >= (self.batch_first or math.huge)
+    if is_refilled and reference.child.emptied == 0 then return true end -- for the cluster's rows
   end
   return false
 end

@@ -24,7 +24,7 @@ local GROWTH_MAX = 8
 ---@field private rules table
 ---@field private bytes_max integer of a grown batch, without its last line
 ---@field private growth integer the multiple of the usual size at which the batch is full
----@field private keeps_rows boolean
+---@field private fields_of fun(name: string): table?
 ---@field private batch ImportBatch
 ---@field private batch_bytes integer
 ---@field private batch_lines integer a group counts as one line
@@ -53,16 +53,16 @@ end
 ---@param checkers table<string, userdata|table> by SQL table (moonclave.lines)
 ---@param rules table checks the rows of each batch (rules.lua)
 ---@param entry_bytes_max integer
----@param keeps_rows boolean whether a row never replaces one of the cluster
+---@param fields_of fun(name: string): table? returns further fields for a table's writes
 ---@return ImportSpool
-function M.new(checkers, rules, entry_bytes_max, keeps_rows)
+function M.new(checkers, rules, entry_bytes_max, fields_of)
   return setmetatable({
     file = spooled(io.tmpfile()),
     checkers = checkers,
     rules = rules,
     bytes_max = entry_bytes_max // 2,
     growth = 1,
-    keeps_rows = keeps_rows,
+    fields_of = fields_of,
     bytes = 0,
     batch = new_batch(),
     batch_bytes = 0,
@@ -150,7 +150,7 @@ function M:add_rows(name, rows, group, is_plain)
   local checker, at, total = self.checkers[name], 1, 0
   if group then
     local _, numbers = checker:split(rows)
-    self:add(numbers[1], checker:writes(rows, self.keeps_rows), 1, group)
+    self:add(numbers[1], checker:writes(rows, self.fields_of(name)), 1, group)
     self.rules:add_rows(name, rows)
     return 1
   end
@@ -189,7 +189,8 @@ function M:batches(attached)
     for i, number in ipairs(batch.numbers) do
       local run, more = batch.runs[i], attached[number]
       if run and run.rows then
-        writes[i], counts[i] = self.checkers[run.table]:writes(run.rows, self.keeps_rows)
+        writes[i], counts[i] =
+          self.checkers[run.table]:writes(run.rows, self.fields_of(run.table))
       elseif more then
         writes[i], counts[i] = writes[i] .. table.concat(more), counts[i] + #more
         sizes[i] = #writes[i]
@@ -200,10 +201,10 @@ function M:batches(attached)
 end
 
 local function split_rows(self, split, run)
-  local checker = self.checkers[run.table]
+  local checker, fields = self.checkers[run.table], self.fields_of(run.table)
   local rows, numbers = checker:split(run.rows)
   for i, row in ipairs(rows) do
-    append(split, numbers[i], numbers[i], checker:writes(row, self.keeps_rows), 1, #row)
+    append(split, numbers[i], numbers[i], checker:writes(row, fields), 1, #row)
   end
 end
 

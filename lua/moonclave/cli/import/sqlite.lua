@@ -203,14 +203,14 @@ return function(path, schema, options, sink)
   local database <close> = databases.open(check_file(path, sink))
   local tables = choose_tables(database, schema, options, sink)
   local ignored, unknown = collections.set(formats.names(options.ignore_columns)), {}
-  local places, total = {}, 0
+  local places, absent, total = {}, {}, 0
   for i, each in ipairs(tables) do
     each.select, each.first = select_of(database, each, ignored, unknown), total + 1
     local count = count_rows(database, each.source)
     local sorted = count > UNSORTED_ROWS_MAX and sorted_select(database, each)
     places[i] =
       { name = each.name .. (sorted and " (parents first)" or ""), first = each.first }
-    each.select, total = sorted or each.select, total + count
+    each.select, absent[each.name], total = sorted or each.select, each.absent, total + count
   end
   if unknown[1] then
     local text = "the app lacks %s of this database. Declare what is missing, or add "
@@ -218,6 +218,7 @@ return function(path, schema, options, sink)
     sink.reject(nil, text:format(format.plural(#unknown, "column"), as_value(unknown)))
   end
   sink.places { unit = "row", tables = places }
+  sink.tables(absent)
 
   local function show(count) return format.plural(count, "row") end
   local progress <close> = backups.progress(sink.display, "checking", total, show)
@@ -229,8 +230,6 @@ return function(path, schema, options, sink)
     local fault, times =
       database:read(each.select, { [each.name] = each.declared }, options, each.first, take)
     if fault then sink.reject(fault.number, ("column %s: %s"):format(fault.key, fault.why)) end
-    formats.note_absent(sink, each.name, each.absent, options.mode)
     formats.note_times(sink, each.name, times)
   end
-  sink.places { fingerprint = database:fingerprint() }
 end

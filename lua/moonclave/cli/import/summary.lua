@@ -1,4 +1,6 @@
 -- Describes what the plan of an import (plan.lua) does to the cluster's data.
+local collections = require "moonclave.base.collections"
+local modes = require "moonclave.cli.import.modes"
 local plural = require "moonclave.base.format".plural
 local printer = require "moonclave.base.printer"
 
@@ -102,18 +104,24 @@ local function describe_replacements(plan, note, needs_mode)
       end
     elseif plan.collisions[name] then
       needs_mode(
-        "overwrites: %s of the SQL table %s, first in %s, in all columns",
+        "%s: %s of the SQL table %s, first in %s",
+        plan.mode == "update" and "updates" or "overwrites",
         plural(plan.collisions[name].count, "row"),
         name,
         plan.places:name(plan.collisions[name].first)
       )
+      local added = written - plan.collisions[name].count
+      if added > 0 then note("adds: %s to the SQL table %s", plural(added, "row"), name) end
     elseif rows and written then
       note(
         "puts: %s into the SQL table %s, which has %s%s",
         plural(written, "row"),
         name,
         rows,
-        (plan.mode or plan.from > 1) and ", and overwrites those with the same keys" or ""
+        plan.mode
+            and (plan.from > 1 or not plan.absent[name])
+            and ", and overwrites those with the same keys"
+          or ""
       )
     elseif rows then
       needs_mode("keeps: the SQL table %s with %s, which the export does not have", name, rows)
@@ -155,6 +163,23 @@ local function describe_dormant_children(plan, needs_mode)
   end
 end
 
+local function describe_absent(plan, note)
+  for _, name in ipairs(printer.sorted_keys(plan.absent)) do
+    local columns = collections.filter(
+      modes.absent_columns(plan, name),
+      function(column) return not column.fill end
+    )
+    if columns[1] then
+      note(
+        "these columns of %s are not read from the file, and %s: %s",
+        name,
+        plan.mode == "update" and "keep their values" or "get their defaults or NULL",
+        table.concat(collections.pluck(columns, "name"), ", ")
+      )
+    end
+  end
+end
+
 local function describe_rules(plan, note)
   if plan.rules.orphan_line then
     local place = plan.places:name(plan.rules.orphan_line)
@@ -187,6 +212,7 @@ function M.describe(plan)
     note(...)
   end
 
+  describe_absent(plan, note)
   if plan.mode == "missing" then
     describe_additions(plan, note)
   else

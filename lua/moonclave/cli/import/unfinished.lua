@@ -26,6 +26,10 @@ function M.record(plan, file_name, only)
   for _, path in ipairs(plan.refilled) do
     record.keys = with_path(record.keys, path, 1)
   end
+  -- The summary does not warn of overwriting keys of an empty table, so no client may add any.
+  for _, path in ipairs(not plan.mode and plan.existing.empty_paths or {}) do
+    record.keys = with_path(record.keys, path, 1)
+  end
   for table_name, is_emptied in pairs(plan.emptied) do
     if is_emptied then record.tables = with_path(record.tables, { table_name }, 1) end
   end

@@ -25,6 +25,10 @@ function M.send(t, programs, import)
   return t:await("an import succeeds", function()
     local program = programs[math.random(#programs)]
     local code, text = t:run(program, "import", path, table.unpack(flags))
+    if text:find "replace is ambiguous" then -- 1.2.0 takes it for an update.
+      code, text =
+        t:run(program, "import", path, flags[1], "--mode=update", table.unpack(flags, 3))
+    end
     if code == 0 then return {} end
     if import.rejection and text:find(import.rejection) then return { rejection = text } end
     t:count "imports that failed, and were repeated"

@@ -140,7 +140,7 @@ describe("finalize during an import", function()
   end)
 
   from_1_0.it(
-    "keeps the table locked that 1.0.0 has half imported, until it is resumed",
+    "keeps the table locked that 1.0.0 has half imported, until it is repeated",
     function()
       local c <close> = started(10)
       c:kill_before(SECOND_BATCH, c.old, import(c))
@@ -149,7 +149,8 @@ describe("finalize during an import", function()
       assert.equal(503, c:http("n1", "POST", "/v1/command/add", "1").status)
       assert.matches("an import has [^}]* 2001", c:http("n1", "GET", "/v1/health").body)
 
-      c:must(c.new, import(c, "--from=2001"))
+      assert.matches("whole file", expect.exit(1, c:run(c.new, import(c, "--from=2001"))))
+      c:must(c.new, import(c))
       expect_finalized(c, ROWS, "v = -id")
       add(c, 1)
     end

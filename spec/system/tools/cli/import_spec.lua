@@ -625,7 +625,8 @@ describe("an import beside the app's clients", function()
 
   cluster.it("may skip only one line when it is resumed", function()
     expect.exit(0, import('{"table":"t","rows":[]}', "--mode=replace"))
-    kill_import(REPLACEMENT)
+    local longer = REPLACEMENT .. "\n" .. rows(3000, 3001)
+    kill_import(longer)
     local address = "--addr=" .. c:address "n1"
     says(0, "an import was unfinished", cluster.moonclave("backup", path "halfway", address))
     says(
@@ -638,11 +639,10 @@ describe("an import beside the app's clients", function()
       "during an import",
       cluster.moonclave("restore", path "halfway", address, "--dry-run")
     )
-    local longer = REPLACEMENT .. "\n" .. rows(3000, 3001)
     says(1, "use --from 2001", import(longer, "--from=2004", "--dry-run"))
     says(1, "use --from 2001", import(longer, "--from=2004"))
-    says(0, "leaves out lines 2001 to 2001", import(REPLACEMENT, "--from=2002", "--dry-run"))
-    says(0, "leaves out lines 2001 to 2001", import(REPLACEMENT, "--from=2002"))
+    says(0, "leaves out lines 2001 to 2001", import(longer, "--from=2002", "--dry-run"))
+    says(0, "leaves out lines 2001 to 2001", import(longer, "--from=2002"))
     assert.not_matches("warning", expect.exit(0, online("backup", path "finished")))
   end)
 

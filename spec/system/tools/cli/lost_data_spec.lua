@@ -500,8 +500,10 @@ describe("an import into a cluster with newer data", function()
     )
     run "state.items.big = { a = 1 }"
     local stopped = [[rpc("state/import", { require "moonclave.channel".pack {
-      { fence = 0, last_id = 0, since = %d }, { unfinished = { name = "lines", line = 3 } } } })]]
-    stopped = stopped:format(ask("GET", "status").applied_index)
+      { fence = 0, last_id = 0, since = %d },
+      { unfinished = { name = "lines", line = 3, fingerprint = "%016x" } } } })]]
+    local fingerprint = require("moonclave.lines").hash(shell.read(path "lines") .. "\n", 0)
+    stopped = stopped:format(ask("GET", "status").applied_index, fingerprint)
     expect.exit(0, cluster.moonclave("repl", c:address "n1", "-e", stopped))
     expect.exit(0, import("--mode=missing", "--from=3"))
     assert.same(

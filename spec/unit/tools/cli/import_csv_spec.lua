@@ -65,6 +65,7 @@ local function read(text, options)
         table.insert(rows, row)
       end
     end,
+    tables = function() end,
     note = function(note) table.insert(notes, note) end,
     reject = function(line, reason) error((line and line .. ": " or "") .. reason, 0) end,
     display = { wait_text = function() end },

@@ -10,9 +10,11 @@
  *   {row, table}      puts a row into an SQL table; with `absent`, only if no row has its key
  *   {columns, rows, table}   from level 7 on, does the same for a list of rows. Each is a list
  *                     with a value for each name in `columns`
- *   {range, table}    deletes the rows whose first key column is in a range, as ctx.sql.delete does
- *   {cancel}          cancels the timers of the commands whose names begin with this string
- *   {since, ...}      the header; with `last_id`, it moves the counter of ctx.new_id
+ *                     From level 8 on, `insert` rejects a row if its key has another one, and
+ * `keep` lists the columns whose values stay in an existing row {range, table}    deletes the rows
+ * whose first key column is in a range, as ctx.sql.delete does {cancel}          cancels the timers
+ * of the commands whose names begin with this string {since, ...}      the header; with `last_id`,
+ * it moves the counter of ctx.new_id
  *
  * These writes keep the record of an import (unfinished.c):
  *
@@ -39,11 +41,11 @@
 
 /* A write is an array of these fields, each as msgpack. A field that it lacks has no bytes. */
 enum { PATH, VALUE, EXPIRES, ABSENT, ROW, TABLE, RANGE, CANCEL, SINCE, FENCE, LAST_ID };
-enum { UNFINISHED = LAST_ID + 1, LINE, FINISHED, ABANDONS, COLUMNS, ROWS, FIELDS };
+enum { UNFINISHED = LAST_ID + 1, LINE, FINISHED, ABANDONS, COLUMNS, ROWS, INSERT, KEEP, FIELDS };
 static const char *const field_names[FIELDS] = {
-    "path",  "value",    "expires",  "absent",  "row",     "table",
-    "range", "cancel",   "since",    "fence",   "last_id", "unfinished",
-    "line",  "finished", "abandons", "columns", "rows"};
+    "path",     "value",   "expires", "absent",  "row",        "table", "range",
+    "cancel",   "since",   "fence",   "last_id", "unfinished", "line",  "finished",
+    "abandons", "columns", "rows",    "insert",  "keep"};
 
 /* The table that holds the key of a write. Consecutive records usually go to the same table. */
 struct parent {
@@ -58,7 +60,8 @@ static void check_form(lua_State *L, bool is_valid)
 
 static void read_write(lua_State *L, struct mp_reader *reader, struct slice *write)
 {
-    const uint32_t known = fsm_of(L)->settings.level >= LEVEL_1_2 ? FIELDS : COLUMNS;
+    const uint64_t level = fsm_of(L)->settings.level;
+    const uint32_t known = level >= LEVEL_1_3 ? FIELDS : level >= LEVEL_1_2 ? INSERT : COLUMNS;
     uint32_t count = 0;
     bool is_map;
     check_form(L, mp_try_container(reader, &is_map, &count) && is_map && count <= known);
@@ -80,6 +83,19 @@ static void push_field(lua_State *L, struct slice field)
         value_push_null(L);
     else
         check_form(L, fsm_push_arguments(L, field, true));
+}
+
+/* The `reason` lets `moonclave import` skip the key or the row. */
+static void reject_written_key(lua_State *L)
+{
+    lua_createtable(L, 0, 3);
+    lua_pushstring(L, error_name(ERROR_CONFLICT));
+    lua_setfield(L, -2, "code");
+    lua_pushliteral(L, "a command has written this key since the import looked for it");
+    lua_setfield(L, -2, "message");
+    lua_pushliteral(L, "key_written");
+    lua_setfield(L, -2, "reason");
+    lua_error(L);
 }
 
 /* The columns for which the rows of a write have values. */
@@ -131,12 +147,56 @@ static void read_values(lua_State *L, const struct heading *heading, struct mp_r
     }
 }
 
+/* Returns true if a stored row has the values that writing these would give it. */
+static bool is_same_row(lua_State *L, const struct sql_table *table, struct slice row,
+                        const struct mp_item *values)
+{
+    struct buffer *stored = &fsm_of(L)->sql->temporary[0], *given = stored + 1;
+    struct mp_item old[ROWS_COLUMNS_MAX];
+    row_values(table, row, old);
+    buffer_clear(stored);
+    buffer_clear(given);
+    for (uint32_t i = table->dormant_count; i < table->column_count; i++) {
+        if (table->columns[i].is_filled && values[i].type == MP_NIL) continue;
+        if (table->columns[i].is_filled && old[i].type == MP_NIL) return false;
+        rows_write_value(L, stored, 0, &table->columns[i], old[i]);
+        rows_write_value(L, given, 0, &table->columns[i], values[i]);
+    }
+    return slice_equal(buffer_slice(stored), buffer_slice(given));
+}
+
+/* An equal row is accepted, because a resumed import may meet its own rows. */
+static void insert_row(lua_State *L, const struct heading *heading, struct mp_item *values)
+{
+    const struct slice old = rows_read_row_of(L, heading->table, values);
+    if (old.size == 0)
+        rows_write(L, heading->table, ROWS_PUT, values, old, heading->is_set);
+    else if (!is_same_row(L, heading->table, old, values))
+        reject_written_key(L);
+}
+
+static void update_row(lua_State *L, const struct heading *heading, const struct heading *kept,
+                       struct mp_item *values)
+{
+    const struct slice old = rows_read_row_of(L, heading->table, values);
+    struct mp_item old_values[ROWS_COLUMNS_MAX];
+    bool is_set[ROWS_COLUMNS_MAX] = {};
+    if (old.size > 0) row_values(heading->table, old, old_values);
+    for (uint32_t i = heading->table->dormant_count; i < heading->table->column_count; i++) {
+        is_set[i] = !kept->is_set[i];
+        if (!is_set[i] && old.size > 0) values[i] = old_values[i];
+    }
+    rows_write(L, heading->table, ROWS_PUT, values, old, is_set);
+}
+
 /* (table, write): puts the `rows` of a write. */
 static int put_rows(lua_State *L)
 {
     const struct slice *write = lua_touserdata(L, 2);
     struct heading heading = {.table = rows_begin_call(L, true, 0, &(struct mp_reader){0})};
     read_heading(L, mp_reader_of(write[COLUMNS]), &heading);
+    struct heading kept = {.table = heading.table};
+    if (write[KEEP].size) read_heading(L, mp_reader_of(write[KEEP]), &kept);
 
     struct mp_reader rows = mp_reader_of(write[ROWS]);
     uint32_t count = 0;
@@ -144,8 +204,13 @@ static int put_rows(lua_State *L)
     while (count-- > 0) {
         struct mp_item values[ROWS_COLUMNS_MAX];
         read_values(L, &heading, &rows, values);
-        rows_write_whole(L, heading.table, write[ABSENT].size ? ROWS_ADD : ROWS_PUT, values,
-                         heading.is_set);
+        if (write[INSERT].size)
+            insert_row(L, &heading, values);
+        else if (write[KEEP].size)
+            update_row(L, &heading, &kept, values);
+        else
+            rows_write_whole(L, heading.table, write[ABSENT].size ? ROWS_ADD : ROWS_PUT, values,
+                             heading.is_set);
         lua_settop(L, 2);
     }
     return 0;
@@ -203,19 +268,6 @@ static bool find_parent(lua_State *L, struct slice path, bool is_optional, struc
 
     parent->path = slice_of(path.data, (size_t)(keys.at - path.data));
     return true;
-}
-
-/* The `reason` lets `moonclave import --mode missing` skip the key. */
-static void reject_written_key(lua_State *L)
-{
-    lua_createtable(L, 0, 3);
-    lua_pushstring(L, error_name(ERROR_CONFLICT));
-    lua_setfield(L, -2, "code");
-    lua_pushliteral(L, "a command has written this key since the import looked for it");
-    lua_setfield(L, -2, "message");
-    lua_pushliteral(L, "key_written");
-    lua_setfield(L, -2, "reason");
-    lua_error(L);
 }
 
 static void import_key(lua_State *L, const struct slice *write, struct parent *parent)

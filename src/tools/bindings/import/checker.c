@@ -364,20 +364,27 @@ static uint32_t list_values(const struct sql_table *table, const struct row *row
     return count;
 }
 
-static struct mp_map begin_write(struct buffer *out, bool absent)
+/* `fields` is a msgpack map of further fields, or has no bytes. */
+static struct mp_map begin_write(struct buffer *out, struct slice fields)
 {
     struct mp_map write = mp_map_begin(out);
-    if (absent) mp_put_boolean(&write, "absent", true);
+    struct mp_reader reader = mp_reader_of(fields);
+    struct slice name, value;
+    mp_read_map(&reader, &(uint32_t){});
+    while (mp_skip(&reader, &name) && mp_skip(&reader, &value)) {
+        mp_write_raw(mp_put_pair(&write), name);
+        mp_write_raw(out, value);
+    }
     return write;
 }
 
 /* Appends {row, table}. */
 static void write_line(struct buffer *out, const struct sql_table *table, const struct row *row,
-                       bool absent)
+                       struct slice fields)
 {
     struct slice names[ROWS_COLUMNS_MAX], values[ROWS_COLUMNS_MAX];
     const uint32_t count = list_values(table, row, names, values);
-    struct mp_map write = begin_write(out, absent);
+    struct mp_map write = begin_write(out, fields);
     mp_write_map(mp_put(&write, "row"), count);
     for (uint32_t i = 0; i < count; i++) {
         mp_write_string(out, names[i]);
@@ -389,11 +396,11 @@ static void write_line(struct buffer *out, const struct sql_table *table, const 
 /* Appends {columns, rows, table} for one row. It leaves out nil values, as `row` does, so that the
  * size of the largest row does not depend on the names of the other columns. */
 static void write_alone(struct buffer *out, const struct sql_table *table, const struct row *row,
-                        bool absent)
+                        struct slice fields)
 {
     struct slice names[ROWS_COLUMNS_MAX], values[ROWS_COLUMNS_MAX];
     const uint32_t count = list_values(table, row, names, values);
-    struct mp_map write = begin_write(out, absent);
+    struct mp_map write = begin_write(out, fields);
     mp_write_array(mp_put(&write, "columns"), count);
     for (uint32_t i = 0; i < count; i++)
         mp_write_string(out, names[i]);
@@ -406,9 +413,9 @@ static void write_alone(struct buffer *out, const struct sql_table *table, const
 
 /* Appends {columns, rows, table} for `count` rows, which are in `lists` without their numbers. */
 static void write_together(struct buffer *out, const struct sql_table *table, struct slice lists,
-                           uint32_t count, bool absent)
+                           uint32_t count, struct slice fields)
 {
-    struct mp_map write = begin_write(out, absent);
+    struct mp_map write = begin_write(out, fields);
     mp_write_array(mp_put(&write, "columns"), table->column_count);
     for (uint32_t i = 0; i < table->column_count; i++)
         mp_write_string(out, table->columns[i].name);
@@ -422,7 +429,7 @@ static int writes(lua_State *L)
     struct cursor cursor = open_rows(L, 1);
     struct checker *checker = cursor.checker;
     const struct sql_table *table = checker->table;
-    const bool absent = lua_toboolean(L, 3);
+    const struct slice fields = lua_isnoneornil(L, 3) ? (struct slice){} : push_encoded(L, 3);
     struct buffer *out = &checker->key, *lists = &checker->stored;
     struct row row = {0};
     uint32_t count = 0;
@@ -434,14 +441,14 @@ static int writes(lua_State *L)
             mp_write_array(lists, table->column_count);
             buffer_append_slice(lists, row.values);
         } else {
-            write_line(out, table, &row, absent);
+            write_line(out, table, &row, fields);
         }
     }
 
     if (checker->shares_names && count == 1)
-        write_alone(out, table, &row, absent);
+        write_alone(out, table, &row, fields);
     else if (checker->shares_names)
-        write_together(out, table, buffer_slice(lists), count, absent);
+        write_together(out, table, buffer_slice(lists), count, fields);
     push_slice(L, buffer_slice(out));
     return 1 + push_u64(L, checker->shares_names ? 1 : count);
 }
@@ -452,7 +459,7 @@ static int line(lua_State *L)
     struct buffer bytes = {0};
     struct row row = {0};
     luaL_argcheck(L, next_row(&cursor, &row), 3, "out of range");
-    write_line(&bytes, cursor.checker->table, &row, false);
+    write_line(&bytes, cursor.checker->table, &row, (struct slice){});
     push_buffer(L, &bytes);
     lua_pushinteger(L, row.number);
     return 2 + push_position(&cursor);

@@ -26,8 +26,9 @@
  *       Returns its primary key (replicated/rows/keys.h), then the bound of its values in each
  *       unique index, and then the value of each column that has a reference. An element is false
  *       if that rule does not apply to the row.
- *   checker:writes(rows, absent) -> bytes, count
- *       Returns the writes (replicated/fsm/features/import.c) for the cluster's level.
+ *   checker:writes(rows, fields) -> bytes, count
+ *       Returns the writes (replicated/fsm/features/import.c) for the cluster's level. `fields` is
+ *       nil, or has further fields for each write.
  */
 #ifndef MOONCLAVE_TOOLS_BINDINGS_IMPORT_CHECKER_H
 #define MOONCLAVE_TOOLS_BINDINGS_IMPORT_CHECKER_H
