@@ -59,14 +59,15 @@ function M.check_replaceable(path, kind)
   )
 end
 
----Like check_replaceable, for a table as CSV. Such a file has no mark, so it counts as an earlier
----output if it begins with exactly the same header.
+---Like check_replaceable, for a table as CSV. Such a file counts as an earlier output if it begins
+---with exactly the same header, with or without a byte order mark.
 ---@param path string
 ---@param header string  the first line, with its line break
 ---@return boolean  true if the file exists, and has more than that header
 function M.check_replaceable_table(path, header)
   local file <close> = not program.is_special(path) and io.open(path, "rb") or nil
-  if file and file:read(#header) == header then return file:read(0) ~= nil end
+  local head = file and (file:read(#header + 4) or ""):gsub("^\u{feff}", "")
+  if head and head:sub(1, #header) == header then return #head > #header end
   M.check_replaceable(path, "table")
   return false
 end

@@ -15,9 +15,11 @@ local M = {}
 
 local EPIPE = 32
 
+M.MARK = "\u{feff}" -- Without this byte order mark, Excel does not read a file as UTF-8.
+
 M.VERBATIM = {
   "verbatim",
-  "write exact values for programs: no apostrophe before a text such as =1+1",
+  "write exact values for programs: no byte order mark, and no apostrophe before =1+1",
   unstable = true,
 }
 
@@ -31,6 +33,7 @@ M.VERBATIM = {
 ---@field options csv.Options
 ---@field path string  of the output, or "-"
 ---@field file table?
+---@field has_mark boolean  whether the output begins with the byte order mark
 ---@field rows integer  how many it has written
 ---@field bytes integer
 ---@field formulas integer  how many cells have got an apostrophe
@@ -106,6 +109,7 @@ function M.new(options, path, file)
     options = options,
     path = path or "-",
     file = file,
+    has_mark = not options.verbatim and ((path or "-") ~= "-" or not tty.isatty(1)),
     rows = 0,
     bytes = 0,
     formulas = 0,
@@ -121,6 +125,7 @@ function Writer:add(page)
     self.options.verbatim,
     self.bytes == 0
   )
+  if self.has_mark and self.bytes == 0 then text = M.MARK .. text end
   self.rows, self.formulas = self.rows + rows, self.formulas + formulas
   self.bytes = self.bytes + #text
   if self.path == "-" then

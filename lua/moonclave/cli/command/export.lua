@@ -148,11 +148,12 @@ it is an export, or empty. Only its owner can read the file, even if you redirec
   moonclave export state.jsonl
   moonclave export --table items | jq -c 'select(.value.revision > 100)'
 
-A FILE that ends in .csv or .tsv gets the one SQL table that --table names, with a header. A text
-that a spreadsheet would run as a formula, such as =1+1, gets an apostrophe before it. --verbatim
-writes exact values, which `moonclave import --verbatim` reads back. An existing FILE is replaced
-only if it has the same header, and never by an empty table. The key's columns come first, and the
-others follow by name. A table that an unfinished import has locked is rejected. A table that is too
+A FILE that ends in .csv or .tsv gets the one SQL table that --table names, with a header. For
+spreadsheets, it begins with a byte order mark, and a text that would run as a formula, such as
+=1+1, gets an apostrophe before it. --verbatim writes exact values and no mark, which
+`moonclave import --verbatim` reads back. An existing FILE is replaced only if it has the same
+header, and never by an empty table. The key's columns come first, and the others follow by name.
+A table that an unfinished import has locked is rejected. A table that is too
 large for one reply needs enough free space beside FILE for a copy of all tables.
 `moonclave help sql` describes the cells.
 

@@ -89,9 +89,9 @@ for one reply, the statement runs on a copy of all tables, which needs enough fr
 
 A text that a spreadsheet would run as a formula, such as =1+1 or +49 30 1234, gets an apostrophe
 before it, and stderr says how many cells did. This also applies after a semicolon, a tab or a line
-break within a text, but not to a plain negative number. --verbatim writes exact values instead. A
-spreadsheet drops the leading zero of 01067 unless you open that column as text, in Excel with
-"Data, From Text/CSV" and UTF-8.
+break within a text, but not to a plain negative number. Except on a terminal, the output begins
+with the byte order mark that Excel needs. For programs, --verbatim writes exact values and no mark.
+A spreadsheet drops the leading zero of 01067 unless you open that column as text.
 
 Querying a cluster needs the role `operate`. With --backup, the command reads a backup or an archive
 instead. It then needs no running node, but enough free space in TMPDIR for a copy of the tables.

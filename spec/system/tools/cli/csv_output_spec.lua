@@ -22,6 +22,7 @@ function fsm.commands.fill(_, _, ctx)
 end
 return fsm]]
 
+local MARK = "\u{feff}"
 local NOTES = [==[
 n,done,hash,score,tags,text
 -1,true,\x616263,2.0,"[]",'=1+1
@@ -74,26 +75,32 @@ describe("a cluster with SQL tables", function()
       { offline("sql", "--csv", SELECT_NOTES) },
       { online("export", "--format=csv", "--table=notes") },
       { offline("export", "--format=csv", "--table=notes") },
-      { online("repl", "-e", "\\format csv", "-e", SELECT_NOTES) },
     } do
-      assert.same({ 0, NOTES }, { result[1], result[2] })
+      assert.same({ 0, MARK .. NOTES }, { result[1], result[2] })
       assert.matches("1 cell got an apostrophe", result[3])
     end
+    assert.equal(NOTES, select(2, online("repl", "-e", "\\format csv", "-e", SELECT_NOTES)))
+    local statement = ("csv %q"):format(SELECT_NOTES)
+    expect.exit(
+      0,
+      online("repl", "-e", "\\o " .. path "o.csv", "-e", statement, "-e", statement)
+    )
+    assert.equal(MARK .. NOTES .. NOTES, shell.read(path "o.csv"))
     local to_file = ("csv(%q, {}, { file = %q })"):format(SELECT_NOTES, path "repl.csv")
     expect.exit(0, online("repl", "-e", to_file))
-    assert.equal(NOTES, shell.read(path "repl.csv"))
+    assert.equal(MARK .. NOTES, shell.read(path "repl.csv"))
     assert.matches("exists already", complaint(1, online("repl", "-e", to_file)))
 
     local exact =
       { online("sql", "--csv", "--verbatim", "SELECT text FROM notes WHERE n < ?", "0") }
     assert.same({ 0, "text\n=1+1\n", "" }, exact)
-    assert.same({ 0, "id\n", "" }, { online("sql", "--csv", "SELECT * FROM unused") })
+    assert.same({ 0, MARK .. "id\n", "" }, { online("sql", "--csv", "SELECT * FROM unused") })
   end)
 
   it("writes more rows than a reply holds, with values, bytes and a search", function()
     local statement = MANY
       .. "SELECT i, hash FROM s, notes WHERE n = ? AND EXISTS (SELECT 1 FROM notes_search('red'))"
-    local lines = { "i,hash" }
+    local lines = { MARK .. "i,hash" }
     for i = 1, 100001 do
       lines[i + 1] = i .. ",\\x616263"
     end
@@ -117,7 +124,7 @@ describe("a cluster with SQL tables", function()
 
   it("is silent if the reader of its pipe has left", function()
     local script = ("SQL --csv %q | head -1"):format(MANY .. "SELECT i FROM s")
-    assert.same({ 0, "i\n", "" }, { in_shell(script) })
+    assert.same({ 0, MARK .. "i\n", "" }, { in_shell(script) })
   end)
 
   it("says what to type instead of a likely mistake", function()
@@ -129,14 +136,17 @@ describe("a cluster with SQL tables", function()
 
   it("exports a table that refers to itself with parents first", function()
     expect.exit(0, online("export", path "STAFF.TSV", "--table=staff"))
-    assert.equal('id\tbadge\tboss\n2\t"\\x78"\t\n1\t\t2\n', shell.read(path "STAFF.TSV"))
+    assert.equal(
+      MARK .. 'id\tbadge\tboss\n2\t"\\x78"\t\n1\t\t2\n',
+      shell.read(path "STAFF.TSV")
+    )
   end)
 
   it("replaces only a CSV file with the same header, and not by an empty table", function()
-    for _, earlier in ipairs { "", NOTES .. "9,,,,,\n", '{"export":{}}\n' } do
+    for _, earlier in ipairs { "", NOTES .. "9,,,,,\n", MARK .. NOTES, '{"export":{}}\n' } do
       shell.write(path "t.csv", earlier)
       expect.exit(0, online("export", path "t.csv", "--table=notes"))
-      assert.equal(NOTES, shell.read(path "t.csv"))
+      assert.equal(MARK .. NOTES, shell.read(path "t.csv"))
     end
     for name, text in pairs { notes = "n,text\n1,a\n", unused = "id\n1\n" } do
       shell.write(path "t.csv", text)
@@ -175,7 +185,7 @@ describe("a cluster with SQL tables", function()
         assert.same({ 0, '[{"n":42}]\n[{"s;":";"}]\n', "" }, { in_shell(script) })
       end
     end
-    assert.same({ 0, "n\n1\n", "" }, { in_shell "echo 'SELECT 1 n;' | SQL --csv" })
+    assert.same({ 0, MARK .. "n\n1\n", "" }, { in_shell "echo 'SELECT 1 n;' | SQL --csv" })
     assert.matches("one statement at a time", complaint(2, in_shell "SQL --csv <report"))
     assert.matches(
       "save the file as UTF%-8",

@@ -12,7 +12,7 @@ end
 local function cell(value, options)
   local writer, file = new_writer(options)
   writer:add { columns = { "c" }, rows = { { value } } }
-  return file.text:match "^c\n(.*)\n$"
+  return file.text:match(((options or {}).verbatim and "^" or "^\u{feff}") .. "c\n(.*)\n$")
 end
 
 describe("the CSV writer", function()
@@ -21,6 +21,8 @@ describe("the CSV writer", function()
       assert.equal('"' .. text .. '"', cell(text))
     end
     assert.equal('"a""b"', cell 'a"b')
+    assert.equal('"\\N"', cell "\\N")
+    assert.equal('"NULL"', cell("NULL", { format = "tsv" }))
     assert.equal("", cell(null))
     assert.equal("-9223372036854775808", cell(math.mininteger))
     assert.equal("-0.30000000000000004", cell(-0.1 - 0.2))
@@ -58,7 +60,7 @@ describe("the CSV writer", function()
     for _ = 1, 2 do
       writer:add { columns = { "-n", "s" }, rows = { { -1, "=a;=b" } } }
     end
-    assert.equal("'-n,s\n" .. ("-1,\"'=a;'=b\"\n"):rep(2), file.text)
+    assert.equal("\u{feff}'-n,s\n" .. ("-1,\"'=a;'=b\"\n"):rep(2), file.text)
     assert.same({ 2, 3 }, { writer.rows, writer.formulas })
   end)
 

@@ -9,8 +9,9 @@
 #include <math.h>
 
 /* Readers may split at any of the usual separators, trim spaces, and drop a byte order mark.
- * With tabs, they may also take a backslash for an escape of Postgres' text format. */
-static bool needs_quotes(struct slice text, uint8_t separator)
+ * With tabs, they may also take a backslash for an escape of Postgres' text format, and a word
+ * for NULL. */
+bool cell_needs_quotes(struct slice text, uint8_t separator)
 {
     static const bool is_special[256] = {
         [','] = true, [';'] = true, ['\t'] = true, ['"'] = true, ['\r'] = true, ['\n'] = true};
@@ -18,8 +19,9 @@ static bool needs_quotes(struct slice text, uint8_t separator)
     for (size_t i = 0; i < text.size; i++) {
         if (is_special[text.data[i]]) return true;
     }
-    if (separator == '\t' && memchr(text.data, '\\', text.size)) return true;
-    return slice_take_prefix(&text, TEXT_BYTE_ORDER_MARK);
+    if (separator == '\t' && (memchr(text.data, '\\', text.size) || slice_is(text, "NULL")))
+        return true;
+    return slice_is(text, "\\N") || slice_take_prefix(&text, TEXT_BYTE_ORDER_MARK);
 }
 
 static void append_quoted(struct buffer *out, struct slice text)
@@ -35,7 +37,7 @@ static void append_quoted(struct buffer *out, struct slice text)
 /* Only a text that needs quotes has several parts, each of which could be a formula. */
 static void append_text(struct cell_writer *writer, struct slice text, struct buffer *scratch)
 {
-    const bool is_quoted = needs_quotes(text, writer->separator);
+    const bool is_quoted = cell_needs_quotes(text, writer->separator);
     if (!writer->is_verbatim && (is_quoted || cell_looks_like_formula(text))) {
         writer->formula_count += cell_add_apostrophes(text, scratch);
         text = buffer_slice(scratch);

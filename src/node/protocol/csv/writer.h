@@ -21,4 +21,7 @@ struct cell_writer {
  * returned (node/tables/reading/reader.h). Returns false if the bytes have another form. */
 bool cell_write_page(struct cell_writer *writer, struct slice page);
 
+/* Returns true if the writer puts quotes around this text. */
+bool cell_needs_quotes(struct slice text, uint8_t separator);
+
 #endif

@@ -6,6 +6,7 @@
  * exceeds the limits of a reply is an error.
  */
 #include "base/msgpack/mp.h"
+#include "base/text.h"
 #include "replicated/codecs/json.h"
 #include "node/protocol/csv/writer.h"
 #include "node/server/http/web.h"
@@ -36,6 +37,7 @@ static void send_result(const struct pending *pending, const struct reply *reply
 {
     struct web_connection *connection = pending->owner;
     struct cell_writer writer = {.separator = ',', .has_header = true};
+    buffer_append_text(&writer.text, TEXT_BYTE_ORDER_MARK); /* Excel needs it to read UTF-8. */
     reply = client_memory_check_result(&connection->base, reply);
 
     if (reply->code != ERROR_OK)

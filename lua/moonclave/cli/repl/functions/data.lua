@@ -173,6 +173,9 @@ return {
         }
         or {}
       local writer = csv.new(options, output.path, output.file)
+      -- Other results may precede this one, and the mark belongs only at the beginning of a file.
+      local is_first = file or session.output and session.output.file:seek "end" == 0
+      if not is_first then writer.has_mark = false end
       csv.check_imports(session, options)
       writer:select(session, statement, state.plain(arguments))
       writer:report_formulas "the option `verbatim` of csv()"
