@@ -100,11 +100,15 @@ static void check_rows(struct slice bytes)
 static void read_as_file(const struct cell_style *style, uint8_t shape, struct slice text)
 {
     static const int fields[] = {5, 1, CSV_FIELD_IGNORED, 4, CSV_FIELD_UNNAMED, 2, 0, 3};
+    const struct slice header[8] = {slice_text("Text"), slice_text("%")};
     const struct csv_layout layout = {.table = table(),
                                       .style = *style,
                                       .separator = (uint8_t) ",;\t"[shape % 3],
                                       .is_padded = shape >= 128,
+                                      .quoting = shape / 24 % 3,
+                                      .escapes = shape / 72 % 3,
                                       .fields = fields,
+                                      .header = header,
                                       .field_count = 1 + (size_t)(shape / 3 % 8),
                                       .first_line = 1};
     struct csv_reader *whole = csv_reader_new(&layout), *divided = csv_reader_new(&layout);

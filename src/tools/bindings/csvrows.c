@@ -3,14 +3,14 @@
  *
  *   split(text, at, separator) -> cells, after
  *       Splits the row that begins at a position. `after` follows the CR or LF that ends the row.
- *   reader(schema, options, separator, fields, first_line, is_padded) -> reader
- *       Takes a schema (replicated/rows/schema.h) with one table, and the command's options.
- *       `fields` has an element for each cell of the header: the name of a column, false to leave
- *       its cells out, or "" if they must be empty.
+ *   reader(schema, options, header, first_line) -> reader
+ *       Takes a schema (replicated/rows/schema.h) with one table, the command's options, and a
+ *       CsvHeader (lua/moonclave/cli/import/header.lua).
  *   reader:feed(text) -> rows, line, why
  *       Reads the next piece, or the end if `text` is nil. `rows` has the rows that have ended, as
  *       lua/moonclave/cli/import/formats.lua describes them. If there is an error after those rows,
  *       the other results have its line and its message.
+ *   reader:problems() -> list    See cell_push_problems in cells/cells.h.
  *   reader:empty_rows() -> count
  *   reader:time_columns() -> names
  */
@@ -20,10 +20,10 @@
 
 #define READER "moonclave.csvrows.reader"
 
-enum { SCHEMA = 1, STYLE, USER_VALUES = STYLE }; /* what a reader borrows from */
+enum { SCHEMA = 1, STYLE, OPTIONS, HEADER, USER_VALUES = HEADER }; /* what a reader borrows from */
 
 struct reader {
-    struct buffer tables, fields;
+    struct buffer tables, fields, texts;
     const struct cell_style *style;
     struct csv_reader *csv;
     uint64_t empty_rows;
@@ -59,18 +59,31 @@ static int check_field(lua_State *L, const struct sql_table *table)
     const struct slice name = check_slice(L, -1);
     if (name.size == 0) return CSV_FIELD_UNNAMED;
     const uint32_t position = rows_find_column(table, name);
-    luaL_argcheck(L, position < table->column_count, 4, "the table has no such column");
+    luaL_argcheck(L, position < table->column_count, 3, "the table has no such column");
     return (int)position;
 }
 
 static int new_reader(lua_State *L)
 {
-    luaL_checktype(L, 4, LUA_TTABLE);
-    struct csv_layout layout = {.separator = check_separator(L, 3),
-                                .is_padded = lua_toboolean(L, 6),
-                                .field_count = lua_rawlen(L, 4),
-                                .first_line = check_u64(L, 5)};
-    luaL_argcheck(L, layout.field_count > 0, 4, "the header is empty");
+    const struct slice separator = field_slice(L, 3, "separator"),
+                       quotes = field_slice(L, 3, "quotes");
+    luaL_argcheck(L, separator.size == 1, 3, "a separator is one byte");
+    struct csv_layout layout = {.separator = separator.data[0],
+                                .is_padded = field_boolean(L, 3, "is_padded"),
+                                .quoting = slice_is(quotes, "keep")     ? CSV_QUOTES_KEEP
+                                           : slice_is(quotes, "remove") ? CSV_QUOTES_REMOVE
+                                                                        : CSV_QUOTES_UNDECIDED,
+                                .null_text = field_slice(L, 2, "null"),
+                                .first_line = check_u64(L, 4)};
+    const struct slice escapes = field_slice(L, 2, "escapes");
+    if (slice_is(escapes, "keep") || field_boolean(L, 2, "verbatim"))
+        layout.escapes = CSV_ESCAPES_KEEP;
+    if (slice_is(escapes, "decode")) layout.escapes = CSV_ESCAPES_DECODE;
+    lua_settop(L, 4);
+    lua_getfield(L, 3, "fields");
+    lua_getfield(L, 3, "cells");
+    layout.field_count = lua_rawlen(L, 5);
+    luaL_argcheck(L, layout.field_count > 0, 3, "the header is empty");
 
     struct reader *reader = new_object(L, READER, sizeof *reader, USER_VALUES);
     rows_parse_schema(push_encoded(L, 1), &reader->tables);
@@ -80,13 +93,23 @@ static int new_reader(lua_State *L)
     reader->style = cell_push_style(L, 2, layout.table);
     layout.style = *reader->style;
     lua_setiuservalue(L, -2, STYLE);
+    lua_pushvalue(L, 2);
+    lua_setiuservalue(L, -2, OPTIONS);
+    lua_pushvalue(L, 3);
+    lua_setiuservalue(L, -2, HEADER);
+    const struct slice numbered = field_slice(L, 3, "numbered");
+    if (numbered.size > 0) layout.numbered = 1 + (int)rows_find_column(layout.table, numbered);
 
     for (size_t i = 1; i <= layout.field_count; i++) {
-        lua_rawgeti(L, 4, (lua_Integer)i);
+        lua_rawgeti(L, 5, (lua_Integer)i);
         const int field = check_field(L, layout.table);
         buffer_append(&reader->fields, &field, sizeof field);
-        lua_pop(L, 1);
+        lua_rawgeti(L, 6, (lua_Integer)i);
+        const struct slice text = check_slice(L, -1);
+        buffer_append(&reader->texts, &text, sizeof text);
+        lua_pop(L, 2);
     }
+    layout.header = (const void *)reader->texts.data;
     layout.fields = (const void *)reader->fields.data;
     reader->csv = csv_reader_new(&layout);
     return 1;
@@ -98,6 +121,7 @@ static int free_reader(lua_State *L)
     csv_reader_free(reader->csv);
     buffer_deinit(&reader->tables);
     buffer_deinit(&reader->fields);
+    buffer_deinit(&reader->texts);
     return 0;
 }
 
@@ -116,6 +140,12 @@ static int feed(lua_State *L)
     return 3;
 }
 
+static int problems(lua_State *L)
+{
+    const struct reader *reader = luaL_checkudata(L, 1, READER);
+    return cell_push_problems(L, reader->style);
+}
+
 static int empty_rows(lua_State *L)
 {
     const struct reader *reader = luaL_checkudata(L, 1, READER);
@@ -131,6 +161,7 @@ static int time_columns(lua_State *L)
 int luaopen_moonclave_csvrows(lua_State *L)
 {
     static const luaL_Reg methods[] = {{"feed", feed},
+                                       {"problems", problems},
                                        {"empty_rows", empty_rows},
                                        {"time_columns", time_columns},
                                        {"__gc", free_reader},

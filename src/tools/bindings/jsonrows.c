@@ -3,17 +3,16 @@
  * (lua/moonclave/cli/import/json.lua). The objects are on lines, or are the elements of one array.
  * Only one object is parsed at a time, so the memory does not depend on the size of the file.
  *
- *   new(schema, options, ignored, is_array) -> reader
- *       Takes a schema (replicated/rows/schema.h) with one table, the command's options, and a list
- *       of the keys to leave out.
- *   reader:read(text) -> rows, fault
- *       Takes the next piece of the text, or nil after the last. Returns the rows that have ended,
- *       in the form that formats.lua describes. `fault` is nil, or describes the row after them as
- *       { number, key, why }. It lacks `key` if the whole row is wrong, and `why` if the table has
- *       no such column.
- *   reader:absent() -> names, uneven
- *       Returns the columns that a row has lacked so far, and one of them that another row has had.
- *   reader:time_columns() -> names
+ *   new(schema, options, learn, is_array) -> reader
+ *       Takes a schema (replicated/rows/schema.h) with one table, and the command's options. For a
+ *       row with new keys, it calls learn(keys, number). That returns a table that maps all keys so
+ *       far to the positions of their columns, or to false, and the name of a column that gets 1,
+ * 2, ..., if any. If the schema is empty, each row is only the text of its object, as a msgpack
+ * string. reader:read(text) -> rows, fault Takes the next piece of the text, or nil after the last.
+ * Returns the rows that have ended, in the form that formats.lua describes. `fault` is nil, or
+ * describes the row after them as { number, why }. reader:problems() -> list    See
+ * cell_push_problems in cells/cells.h. reader:absent() -> names, uneven Returns the columns that a
+ * row has lacked so far, and one of them that another row has had. reader:time_columns() -> names
  */
 #include "tools/bindings/cells/values.h"
 #include "tools/bindings/common/fields.h"
@@ -23,8 +22,11 @@
 
 #include <stdlib.h>
 
-#define READER        "moonclave.jsonrows.reader"
-#define ROW_BYTES_MAX (1 << 27) /* A longer row cannot fit into a command. */
+#define READER       "moonclave.jsonrows.reader"
+#define NEW_KEYS_MAX 1000 /* that `learn` gets at once */
+
+enum { SCHEMA = 1, STYLE, LEARN, COLUMNS, USER_VALUES = COLUMNS };
+enum { AT_COLUMNS = 3, AT_NEW_KEYS }; /* the stack while a piece is read */
 
 /* The progress of a search for the end of a value. */
 struct scan {
@@ -33,10 +35,12 @@ struct scan {
 };
 
 struct reader {
-    struct buffer tables; /* This and the next three borrow from the user values. */
+    struct buffer tables; /* This and the next two borrow from the user values. */
     const struct sql_table *table;
     const struct cell_style *style;
-    struct slice ignored; /* a msgpack list */
+    lua_State *lua;
+    uint32_t numbered; /* the position of that column, or one that the table lacks */
+    int64_t row_count;
 
     enum { LINES, BEFORE_ARRAY, IN_ARRAY, AFTER_ARRAY } state;
     struct buffer pending; /* the text from the beginning of the next row on */
@@ -56,16 +60,18 @@ struct reader {
     struct buffer strings;
 
     struct buffer rows;
-    struct buffer key; /* the last one */
-    enum { NO_FAULT, BAD_ROW, BAD_VALUE, UNKNOWN_KEY } fault;
     struct error error;
 };
 
 static bool reject_row(struct reader *reader, const char *why)
 {
-    reader->fault = BAD_ROW;
     error_set(&reader->error, ERROR_BAD_REQUEST, "%s", why);
     return false;
+}
+
+static bool has_failed(const struct reader *reader)
+{
+    return reader->error.code != ERROR_OK;
 }
 
 static size_t count_blanks(struct slice text)
@@ -102,33 +108,40 @@ static bool find_end(struct scan *scan, struct slice text)
 
 /* ---- one row ---- */
 
-static bool is_same_name(struct slice a, struct slice b)
-{
-    return a.size == b.size && strncasecmp((const char *)a.data, (const char *)b.data, a.size) == 0;
-}
-
 static bool begin_value(struct reader *reader, struct slice key)
 {
-    reader->current = NULL;
-    struct mp_reader ignored = mp_reader_of(reader->ignored);
-    struct slice name;
-    mp_read(&ignored, &(struct mp_item){0});
-    while (mp_read_string(&ignored, &name)) {
-        if (is_same_name(name, key)) return true;
+    lua_State *L = reader->lua;
+    push_slice(L, key);
+    const int type = lua_rawget(L, AT_COLUMNS);
+    reader->current = type == LUA_TNUMBER ? &reader->values[lua_tointeger(L, -1) - 1] : NULL;
+    lua_pop(L, 1);
+    if (type == LUA_TNIL && lua_rawlen(L, AT_NEW_KEYS) < NEW_KEYS_MAX) {
+        push_slice(L, key);
+        append_item(L);
     }
 
-    uint32_t i = 0;
-    while (i < reader->table->column_count && !is_same_name(reader->table->columns[i].name, key))
-        i++;
-    if (i < reader->table->column_count && !reader->values[i].is_given) {
-        reader->current = &reader->values[i];
-        reader->current->is_given = true;
-        return true;
+    if (reader->current == NULL) return true;
+    if (reader->current->is_given) {
+        cell_reject(&reader->error, key, "is a key that the row has twice");
+        return false;
     }
-    buffer_append_slice(&reader->key, key);
-    reader->fault = i < reader->table->column_count ? BAD_VALUE : UNKNOWN_KEY;
-    error_set(&reader->error, ERROR_BAD_REQUEST, "the row has this key twice");
-    return false;
+    reader->current->is_given = true;
+    return true;
+}
+
+static void learn_keys(struct reader *reader)
+{
+    lua_State *L = reader->lua;
+    lua_getiuservalue(L, 1, LEARN);
+    lua_insert(L, AT_NEW_KEYS);
+    lua_pushinteger(L, reader->number);
+    lua_call(L, 2, 2);
+    reader->numbered =
+        lua_toboolean(L, -1) ? rows_find_column(reader->table, check_slice(L, -1)) : UINT32_MAX;
+    lua_pop(L, 1);
+    lua_copy(L, -1, AT_COLUMNS);
+    lua_setiuservalue(L, 1, COLUMNS);
+    lua_newtable(L);
 }
 
 /* Returns the text of the value that begins at a token. */
@@ -187,8 +200,12 @@ static bool reject_syntax(struct reader *reader)
 
     char *rest;
     const size_t line = strtoul(error.text + strlen("line "), &rest, 10);
-    reader->fault = BAD_ROW;
-    if (reader->state == LINES)
+    if (strstr(rest, "invalid UTF-8"))
+        error_set(&reader->error, error.code,
+                  "line %zu is not UTF-8. Either it is damaged: correct it. Or the whole file has "
+                  "another encoding: name it, as in --encoding windows-1252",
+                  reader->state == LINES ? (size_t)reader->number : reader->line_breaks + line);
+    else if (reader->state == LINES)
         error_set(&reader->error, error.code, "this is not JSON:%s", rest);
     else
         error_set(&reader->error, error.code, "this is not JSON: line %zu%s",
@@ -197,43 +214,70 @@ static bool reject_syntax(struct reader *reader)
 }
 
 static enum error_code write_value(struct reader *reader, const struct sql_column *column,
-                                   struct mp_item value)
+                                   struct mp_item value, struct error *error)
 {
     if (value.type == MP_FLOAT) {
         struct cell_style style = *reader->style;
         style.decimal_mark = '.'; /* --decimal is only about strings. */
-        return cell_read(&style, column, value.string, &reader->rows, &reader->error);
+        return cell_read(&style, column, value.string, &reader->rows, error);
     }
     if (value.type != MP_MAP)
-        return cell_convert(reader->style, column, value, &reader->rows, &reader->error);
+        return cell_convert(reader->style, column, value, &reader->rows, error);
     if (column->json.size > 0)
-        return cell_read(reader->style, column, value.string, &reader->rows, &reader->error);
-    return json_to_data(value.string, &reader->rows, &reader->error); /* {"$bytes": ...} */
+        return cell_read(reader->style, column, value.string, &reader->rows, error);
+    return json_to_data(value.string, &reader->rows, error); /* {"$bytes": ...} */
+}
+
+static bool parse_row(struct reader *reader, struct slice text)
+{
+    reader->text = text;
+    reader->depth = 0;
+    memset(reader->values, 0, reader->table->column_count * sizeof *reader->values);
+    buffer_clear(&reader->strings);
+    buffer_reserve(&reader->strings, text.size + 1); /* The strings must not move. */
+    if (json_parse(text.data, text.size, visit, reader, &(size_t){0}) == JSON_PARSED) return true;
+    return !has_failed(reader) && reject_syntax(reader);
+}
+
+static bool write_values(struct reader *reader)
+{
+    for (uint32_t i = 0; i < reader->table->column_count; i++) {
+        const struct sql_column *column = &reader->table->columns[i];
+        struct field_value *value = &reader->values[i];
+        if (i == reader->numbered)
+            *value =
+                (struct field_value){true, {.type = MP_INTEGER, .integer = ++reader->row_count}};
+        (value->is_given ? reader->was_given : reader->was_absent)[i] = true;
+
+        struct error error;
+        if (write_value(reader, column, value->item, &error) == ERROR_OK) continue;
+        error_set(&reader->error, error.code, "column %.*s: %s", SLICE_PRINTF(column->name),
+                  error.text);
+        if (!cell_defer(reader->style, (uint64_t)reader->number, &reader->error)) return false;
+        reader->error.code = ERROR_OK;
+        mp_write_nil(&reader->rows);
+    }
+    return true;
 }
 
 static bool read_row(struct reader *reader, struct slice text)
 {
-    const struct sql_table *table = reader->table;
-    reader->text = text;
-    reader->depth = 0;
-    memset(reader->values, 0, table->column_count * sizeof *reader->values);
-    buffer_clear(&reader->strings);
-    buffer_reserve(&reader->strings, text.size + 1); /* The strings must not move. */
-    if (json_parse(text.data, text.size, visit, reader, &(size_t){0}) != JSON_PARSED)
-        return reader->fault == NO_FAULT && reject_syntax(reader);
+    if (reader->table == NULL) {
+        mp_write_string(&reader->rows, text);
+        return true;
+    }
+    while (parse_row(reader, text) && lua_rawlen(reader->lua, AT_NEW_KEYS) > 0)
+        learn_keys(reader);
+    if (has_failed(reader)) return false;
 
     const size_t start = reader->rows.size;
-    mp_write_array(&reader->rows, 1 + table->column_count);
+    mp_write_array(&reader->rows, 1 + reader->table->column_count);
     mp_write_integer(&reader->rows, reader->number);
-    for (uint32_t i = 0; i < table->column_count; i++) {
-        (reader->values[i].is_given ? reader->was_given : reader->was_absent)[i] = true;
-        if (write_value(reader, &table->columns[i], reader->values[i].item) == ERROR_OK) continue;
-        buffer_append_slice(&reader->key, table->columns[i].name);
-        reader->fault = BAD_VALUE;
-        reader->rows.size = start;
-        return false;
-    }
-    return true;
+    if (write_values(reader) &&
+        cell_check_size(reader->rows.size - start, &reader->error) == ERROR_OK)
+        return true;
+    reader->rows.size = start;
+    return false;
 }
 
 /* ---- the file ---- */
@@ -299,43 +343,48 @@ static bool take(struct reader *reader, struct slice *rest, bool is_last)
 static int read_piece(lua_State *L)
 {
     struct reader *reader = luaL_checkudata(L, 1, READER);
-    luaL_argcheck(L, reader->fault == NO_FAULT, 1, "it has failed");
+    luaL_argcheck(L, !has_failed(reader), 1, "it has failed");
     const bool is_last = lua_isnoneornil(L, 2);
     if (!is_last) buffer_append_slice(&reader->pending, check_slice(L, 2));
+    reader->lua = L;
+    lua_settop(L, 2);
+    lua_getiuservalue(L, 1, COLUMNS);
+    lua_newtable(L);
 
     struct slice rest = buffer_slice(&reader->pending);
     buffer_clear(&reader->rows);
     while (take(reader, &rest, is_last))
         continue;
-    if (reader->fault == NO_FAULT && rest.size > ROW_BYTES_MAX) {
+    if (!has_failed(reader) && rest.size > CELL_TEXT_BYTES_MAX) {
         reader->number++;
         reject_row(reader, "it is too long, or a bracket or a quotation mark is missing");
     }
     buffer_consume(&reader->pending, reader->pending.size - rest.size);
 
     push_slice(L, buffer_slice(&reader->rows));
-    if (reader->fault == NO_FAULT) return 1;
+    if (!has_failed(reader)) return 1;
     lua_newtable(L);
     set_u64(L, "number", (uint64_t)reader->number);
-    if (reader->fault != BAD_ROW) set_slice(L, "key", buffer_slice(&reader->key));
-    if (reader->fault != UNKNOWN_KEY) set_text(L, "why", reader->error.text);
+    set_text(L, "why", reader->error.text);
     return 2;
 }
 
 static int new_reader(lua_State *L)
 {
     const bool is_array = lua_toboolean(L, 4);
-    struct reader *reader = new_object(L, READER, sizeof *reader, 3);
+    struct reader *reader = new_object(L, READER, sizeof *reader, USER_VALUES);
+    reader->numbered = UINT32_MAX;
     reader->state = is_array ? BEFORE_ARRAY : LINES;
     buffer_reserve(&reader->pending, 1);
     rows_parse_schema(push_encoded(L, 1), &reader->tables);
-    lua_setiuservalue(L, -2, 1);
-    reader->ignored = push_encoded(L, 3);
-    lua_setiuservalue(L, -2, 3);
+    lua_setiuservalue(L, -2, SCHEMA);
+    lua_pushvalue(L, 3);
+    lua_setiuservalue(L, -2, LEARN);
+    lua_newtable(L);
+    lua_setiuservalue(L, -2, COLUMNS);
     reader->table = rows_table_at(&reader->tables, 0);
-    luaL_argcheck(L, reader->table != NULL, 1, "the schema has no table");
     reader->style = cell_push_style(L, 2, reader->table);
-    lua_setiuservalue(L, -2, 2);
+    lua_setiuservalue(L, -2, STYLE);
     return 1;
 }
 
@@ -346,7 +395,6 @@ static int free_reader(lua_State *L)
     buffer_deinit(&reader->pending);
     buffer_deinit(&reader->strings);
     buffer_deinit(&reader->rows);
-    buffer_deinit(&reader->key);
     return 0;
 }
 
@@ -364,6 +412,12 @@ static int absent(lua_State *L)
     return uneven == NULL ? 1 : 1 + push_slice(L, uneven->name);
 }
 
+static int problems(lua_State *L)
+{
+    const struct reader *reader = luaL_checkudata(L, 1, READER);
+    return cell_push_problems(L, reader->style);
+}
+
 static int time_columns(lua_State *L)
 {
     const struct reader *reader = luaL_checkudata(L, 1, READER);
@@ -372,11 +426,9 @@ static int time_columns(lua_State *L)
 
 int luaopen_moonclave_jsonrows(lua_State *L)
 {
-    static const luaL_Reg methods[] = {{"read", read_piece},
-                                       {"absent", absent},
-                                       {"time_columns", time_columns},
-                                       {"__gc", free_reader},
-                                       {NULL, NULL}};
+    static const luaL_Reg methods[] = {{"read", read_piece},   {"absent", absent},
+                                       {"problems", problems}, {"time_columns", time_columns},
+                                       {"__gc", free_reader},  {NULL, NULL}};
     static const luaL_Reg functions[] = {{"new", new_reader}, {NULL, NULL}};
     define_type(L, READER, methods);
     luaL_newlib(L, functions);

@@ -13,6 +13,7 @@
  *       each line as a msgpack string, which is empty for a blank line, and `tagged` is the set of
  *       the positions of the lines that may have tags. With a true sixth argument, it also stops
  *       before a line for a table with documents, if the line may have a tag or a rounded number.
+ *       Raises an error message if the first line is too large for any cluster.
  *   scan_records(path, lines, first, bytes_max, key_set, number) -> keys, shapes
  *       Scans a *run* in the list `lines`, from the position `first` on: values without tags or
  *       expiries, for the table that holds the key at `path`. It stops before any other line, and
@@ -107,6 +108,7 @@ static int from_json(lua_State *L)
     struct buffer out = {0}, line = {0};
     struct error error;
     const struct sql_table *run = NULL; /* the table of the rows in `out` */
+    bool is_too_large = false;
     lua_Integer count = 0;
     size_t at = first;
     for (struct slice json; at - first < size; at += json.size + 1, count++) {
@@ -121,6 +123,8 @@ static int from_json(lua_State *L)
         bool rounded = false;
         buffer_clear(&line);
         if (json_to_data_noting(json, &rounded, &line, &error) != ERROR_OK || rounded) break;
+        is_too_large = cell_check_size(line.size, &error) != ERROR_OK;
+        if (is_too_large) break;
         const struct sql_table *table = table_of(L, buffer_slice(&line), run);
         if (guards_documents && table != NULL && table->has_documents &&
             (may_have_tags(json) || may_have_rounded(json)))
@@ -146,6 +150,10 @@ static int from_json(lua_State *L)
 
     buffer_deinit(&line);
     push_buffer(L, &out);
+    if (is_too_large && count == 0) {
+        push_text(L, error.text);
+        return lua_error(L);
+    }
     lua_pushinteger(L, count);
     push_u64(L, at + 1);
     lua_pushvalue(L, TAGGED);

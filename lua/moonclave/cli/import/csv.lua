@@ -1,9 +1,12 @@
 -- Reads CSV and TSV: finds the header, and gives the text below it to the reader in C
--- (src/tools/bindings/cells/csv.h).
+-- (src/tools/bindings/cells/csv.h). If the schema lacks the table, all cells are read as optional
+-- strings, under the names that sink.columns gets.
+local collections = require "moonclave.base.collections"
 local csvrows = require "moonclave.csvrows"
 local formats = require "moonclave.cli.import.formats"
 local headers = require "moonclave.cli.import.header"
 local plural = require "moonclave.base.format".plural
+local problem_lists = require "moonclave.cli.import.problems"
 
 local HEAD_BYTES = 262144 -- The header is looked for once this much has been read.
 local FEED_BYTES = 32768 -- The rows of such a piece are one message to the parent.
@@ -26,6 +29,7 @@ end
 ---@param empty_rows integer the number of those below the header
 ---@param sink ImportSink
 local function write_notes(header, empty_rows, sink)
+  problem_lists.note_renamed(sink, header.cells, header.fields)
   if header.line > 1 then
     local text = "skips %s above the header, which is in line %d"
     sink.note(text:format(plural(header.line - 1, "line"), header.line))
@@ -36,37 +40,58 @@ local function write_notes(header, empty_rows, sink)
   if empty_rows > 0 then sink.note("skips " .. plural(empty_rows, "empty row")) end
 end
 
+---@param header CsvHeader
+---@param sink ImportSink
+local function send_columns(header, sink)
+  local columns, texts = {}, {}
+  for i, name in ipairs(header.fields) do
+    if name and name ~= "" then
+      columns[#columns + 1], texts[#texts + 1] = name, header.cells[i]
+    end
+  end
+  sink.columns(columns, texts, header.separator)
+end
+
 ---@type ImportReader
 return function(_, schema, options, sink)
-  local name, head = options.table, ""
+  local name, head, problems = options.table, "", problem_lists.new(options)
   local header, reader ---@type CsvHeader, table
+  local declared = schema[name]
+  if not declared then options = collections.merge({ apostrophes = "keep" }, options) end
 
   local function new_reader(first_line)
-    local only = { [name] = schema[name] }
-    return csvrows.reader(
-      only,
-      options,
-      header.separator,
-      header.fields,
-      first_line,
-      header.is_padded
-    )
+    return csvrows.reader({ [name] = header.declared }, options, header, first_line)
+  end
+
+  local function finish(line, why)
+    local cells = reader:problems()
+    if not (declared or line) then -- The other flags do not change which columns there are.
+      cells = collections.filter(cells, function(cell) return cell.flags:find "encoding" end)
+    end
+    problems:add_cells(cells)
+    if line then problems:add(line, why) end
+    problems:raise(sink, "line")
   end
 
   local function feed(text)
     local rows, line, why = reader:feed(text)
-    if rows ~= "" then sink.rows(name, rows) end
-    if line then sink.reject(line, why) end
+    local is_sound = problems:is_empty() and not (declared and reader:problems()[1])
+    if rows ~= "" and is_sound then sink.rows(name, rows) end
+    if line or not text then finish(line, why) end
   end
 
-  formats.each_piece(sink.display, options, function(piece)
+  local sample = formats.each_piece(sink.display, options, function(piece)
     local text, at = piece or "", 1
     if not reader then
       head = head .. text
       if piece and #head < HEAD_BYTES then return end
-      header = headers.find(head, not piece, schema[name], options, sink.reject)
-      check_titles(header, new_reader, sink)
-      sink.tables { [name] = header.absent }
+      header = headers.find(head, not piece, declared, options, problems, sink.reject)
+      if problems:is_empty() then
+        check_titles(header, new_reader, sink)
+        if not declared then send_columns(header, sink) end
+        if header.numbered then sink.numbered(name) end
+        sink.tables { [name] = header.absent }
+      end
       reader, text, at = new_reader(header.next_line), head, header.after
     end
 
@@ -75,6 +100,7 @@ return function(_, schema, options, sink)
     end
     if not piece then feed(nil) end
   end)
+  if sample then sink.note(sample) end
   write_notes(header, reader:empty_rows(), sink)
   formats.note_times(sink, name, reader:time_columns())
 end

@@ -5,6 +5,7 @@
 -- for nearly every line is in C: lines.c, import/ and cells/ in src/tools/bindings.
 local backups = require "moonclave.cli.backups"
 local collections = require "moonclave.base.collections"
+local column_names = require "moonclave.cli.import.names"
 local contents = require "moonclave.cli.import.contents"
 local encoding = require "moonclave.encoding"
 local fail = require "moonclave.base.errors".fail
@@ -23,6 +24,9 @@ local program = require "moonclave.program"
 ---@class ImportSink
 ---@field tables fun(absent: table<string, string[]>)
 ---@field rows fun(table_name: string, rows: string)
+---@field numbered fun(table_name: string) precedes `tables` if the keys are numbers (numbering.lua)
+---@field columns? fun(names: string[], texts: string[], separator: string) see csv.lua
+---@field used_id fun(id: integer) makes ctx.new_id() continue above an id that no row has
 ---@field note fun(text: string) adds a line to the summary
 ---@field places fun(fields: table) sets fields of the plan's ImportPlaces
 ---@field reject fun(number: integer?, why: string) raises the error of a row, or of the whole file
@@ -45,9 +49,13 @@ local EXTENSIONS = {
   sqlite3 = "sqlite",
 }
 
+local SAMPLES_MAX, SAMPLE_BYTES = 3, 20
 local CELL_FLAGS = "ignore-columns decimal dates zone accept-rounded "
-local CSV =
-  { title = "CSV", reader = "csv", flags = CELL_FLAGS .. "encoding apostrophes verbatim" }
+local CSV = {
+  title = "CSV",
+  reader = "csv",
+  flags = CELL_FLAGS .. "encoding apostrophes quotes escapes null verbatim",
+}
 
 -- `flags` lists those flags of a format that some other format lacks.
 local FORMATS = {
@@ -118,12 +126,26 @@ local function reject_file(options, why)
   fail("bad_request", "%s: %s. Nothing was imported", name, why)
 end
 
+--- Adds the first cell that is not ASCII from each line of a text, until there are enough.
+---@param samples string[]
+---@param text string
+local function add_samples(samples, text)
+  local at = #samples < SAMPLES_MAX and utf8.len(text) ~= #text and text:find "[\x80-\xff]"
+  while at and #samples < SAMPLES_MAX do
+    local before = text:sub(math.max(at - SAMPLE_BYTES, 1), at - 1):match '[^,;|"%c\x80-\xff]*$'
+    table.insert(samples, printer.line(before .. text:match('^[^,;|"%c]*', at)))
+    at = text:find("[\x80-\xff]", text:find("[\r\n]", at) or #text + 1)
+  end
+end
+
 --- Calls `take` with each piece of the command's file as UTF-8 without a byte order mark, and then
 --- with nil. Raises an error if the file does not have its format at all.
 ---@param display table
 ---@param options table
 ---@param take fun(piece: string?)
+---@return string? note shows some text as --encoding has decoded it, so that a wrong one is seen
 function M.each_piece(display, options, take)
+  local samples = {}
   local decoder, is_first = options.encoding and encoding.decoder(options.encoding), true
   backups.each_piece(display, "checking", options[1], function(bytes)
     local text, line = bytes or "", nil
@@ -140,10 +162,13 @@ function M.each_piece(display, options, take)
       local why = options.format and contents.objection(text, options.format)
       if why then reject_file(options, why) end
     end
+    if decoder then add_samples(samples, text) end
     if text ~= "" then take(text) end
     if not bytes then take(nil) end
     return true
   end)
+  local note = "decodes: the text as %s, so check its accents: %s"
+  return samples[1] and note:format(options.encoding, table.concat(samples, ", "))
 end
 
 -- ---- the choice ----
@@ -168,12 +193,16 @@ end
 ---@param ignored string[]
 ---@return boolean
 local function fits(line, declared, ignored)
-  local known = collections.set(collections.pluck(declared.columns, "name"))
-  for name in pairs(line) do
-    if not (known[name] or collections.contains(ignored, name)) then return false end
+  local texts, values = collections.keys(line), {}
+  local is_ignored = column_names.select(texts, ignored)
+  local found =
+    column_names.match(texts, collections.pluck(declared.columns, "name"), is_ignored)
+  for i, text in ipairs(texts) do
+    if not (found[i] or is_ignored[i]) then return false end
+    values[found[i] or ""] = line[text]
   end
   for _, name in ipairs(declared.key) do
-    if type(line[name]) ~= "string" and type(line[name]) ~= "number" then return false end
+    if type(values[name]) ~= "string" and type(values[name]) ~= "number" then return false end
   end
   return true
 end

@@ -1,9 +1,15 @@
 -- Finds the header of a CSV or TSV file, and with it the separator. The header is the first line
 -- that names every column which needs a value. If no line does, the error is about the line that
 -- names the most columns.
+local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local csvrows = require "moonclave.csvrows"
-local quote = require "moonclave.base.printer".quote
+local formats = require "moonclave.cli.import.formats"
+local names = require "moonclave.cli.import.names"
+local numbering = require "moonclave.cli.import.numbering"
+local printer = require "moonclave.base.printer"
+local problem_lists = require "moonclave.cli.import.problems"
+local survey = require "moonclave.cli.import.survey"
 
 ---@class CsvHeader
 ---@field line integer the number of its first line
@@ -11,10 +17,14 @@ local quote = require "moonclave.base.printer".quote
 ---@field after integer the position of that line in the text
 ---@field separator string
 ---@field is_padded boolean whether a space follows each separator, so that it is not data
+---@field quotes? "keep"|"remove" nil if quotes may be a part of a text, or surround it
 ---@field cells string[] without the spaces around them
 ---@field named table<string, true> the columns of the table among the cells
 ---@field count integer the number of those columns
----@field fields (string|false)[] as for moonclave.csvrows.reader
+---@field declared table the table, as in the schema
+---@field fields (string|false)[] for each cell: the name of a column, false to leave its cells out,
+---  or "" if they must be empty
+---@field numbered? string the key, if it gets the numbers of the rows
 ---@field absent string[] the columns that get no values from the file
 ---@field doubtful_titles { line: integer, text: string, is_row: boolean }[] the lines above it
 ---  that may be rows, each with the text from there up to the header. With `is_row`, a line
@@ -22,7 +32,7 @@ local quote = require "moonclave.base.printer".quote
 
 local M = {}
 
-local LINES_MAX, NAME_SHOWN = 100, 60
+local LINES_MAX, COLUMNS_MAX, NAMES_LISTED = 100, 200, 20
 local ADVICE_ON_ENCODING = "name the file's encoding, as in --encoding windows-1252 or utf-16"
 
 ---@param cell string
@@ -51,9 +61,8 @@ end
 ---@param at integer
 ---@param line integer
 ---@param separator string
----@param columns table<string, true>
 ---@return CsvHeader
-local function read_candidate(text, at, line, separator, columns)
+local function read_candidate(text, at, line, separator)
   local cells, after = csvrows.split(text, at, separator)
   local header = { line = line, separator = separator, cells = cells, named = {}, count = 0 }
   header.after = line_after(text, after - 1)
@@ -62,15 +71,33 @@ local function read_candidate(text, at, line, separator, columns)
   header.next_line = line + breaks
   header.is_padded = lines:find(separator .. " ", 1, true) ~= nil
     and not lines:find("%" .. separator .. "[^ \r\n]")
+  -- `sqlite3` and `mysql` write no quotes with these separators.
+  local has_quotes = lines:find '^"' or lines:find(separator .. '"', 1, true)
+  header.quotes = (has_quotes or not separator:find "[\t|]") and "remove" or nil
 
   for i, cell in ipairs(cells) do
     cells[i] = trimmed(cell)
-    local name = cells[i]:lower()
-    if columns[name] and not header.named[name] then
-      header.named[name], header.count = true, header.count + 1
-    end
   end
   return header
+end
+
+--- Returns the positions of the cells that --ignore-columns names, also as in 3 or 5-9.
+---@param cells string[]
+---@param options table
+---@return table<integer, true>
+local function find_ignored(cells, options)
+  local listed, positions = {}, {}
+  for _, word in ipairs(formats.names(options.ignore_columns)) do
+    local first, last = tonumber(word:match "^(%d+)%-?%d*$"), tonumber(word:match "%d+$")
+    if first and last and first <= last and last <= #cells then
+      for i = first, last do
+        positions[i] = true
+      end
+    else
+      table.insert(listed, word)
+    end
+  end
+  return collections.merge(names.select(cells, listed), positions)
 end
 
 --- Returns the names of the columns that need a value, and are not in the set `named`.
@@ -78,100 +105,141 @@ end
 ---@param named table<string, true>
 ---@return string[]
 local function lacking(declared, named)
-  local names = {}
+  local list = {}
   for _, column in ipairs(declared.columns) do
-    if needs_value(column) and not named[column.name] then table.insert(names, column.name) end
+    if needs_value(column) and not named[column.name] then table.insert(list, column.name) end
   end
-  return names
+  return list
 end
 
---- Returns the best candidate, if any line names a column, and the positions of the lines.
+--- Returns the best candidate, if any line names a column. A title may name one column too.
 ---@param text string
+---@param starts integer[] the positions of the lines
 ---@param declared table
 ---@param separators string[] in the order of preference
----@return CsvHeader? best
----@return integer[] starts
-local function search(text, declared, separators)
-  local columns = collections.set(collections.pluck(declared.columns, "name"))
-  local best, starts, at = nil, {}, 1
-  while at <= #text and #starts < LINES_MAX do
-    table.insert(starts, at)
+---@param numbered string? the column that the file may lack
+---@return CsvHeader?
+local function search(text, starts, declared, separators, numbered)
+  local columns, best = collections.pluck(declared.columns, "name"), nil
+  for line, at in ipairs(starts) do
     for _, separator in ipairs(separators) do
-      local header = read_candidate(text, at, #starts, separator, columns)
+      local header = read_candidate(text, at, line, separator)
+      for i, name in pairs((names.match(header.cells, columns))) do
+        header.named[name], header.count =
+          true, header.count + (header.cells[i] ~= "" and 1 or 0)
+      end
       if header.count > (best and best.count or 0) then best = header end
     end
-    if best and not lacking(declared, best.named)[1] then break end
-    at = line_after(text, at)
+    local needed = best and best.count > 1 and lacking(declared, best.named)
+    if needed and not needed[2] and (not needed[1] or needed[1] == numbered) then break end
   end
-  return best, starts
+  return best
 end
 
----@param declared table
----@return string
-local function names_of(declared)
-  return table.concat(collections.pluck(declared.columns, "name"), ", ")
-end
-
---- Sets header.fields and header.absent. Returns a message if the cells do not fit the table.
----@param header CsvHeader
----@param declared table
+--- Returns the header of a file that has no table, with a table of optional strings for its cells.
+---@param text string
+---@param starts integer[]
+---@param separators string[]
 ---@param options table
----@return string?
-local function assign_fields(header, declared, options)
-  local ignored = {}
-  for name in (options.ignore_columns or ""):gmatch "[^,]+" do
-    ignored[trimmed(name):lower()] = true
+---@return CsvHeader?
+local function guess(text, starts, separators, options)
+  local at, separator, is_used = survey.find_header(text, separators)
+  for line, start in ipairs(starts) do
+    if start == at then
+      local header = read_candidate(text, start, line, separator --[[@as string]])
+      local ignored, columns = find_ignored(header.cells, options), {}
+      for i, name in ipairs(names.propose(header.cells)) do
+        if assert(is_used)[i] and not ignored[i] then
+          table.insert(columns, { name = name, type = "string", optional = true })
+        end
+      end
+      header.declared, header.count = { columns = columns, key = channel.array {} }, #columns
+      return header
+    end
   end
+end
 
-  local fields, positions, unknown, choices = {}, {}, {}, {}
-  for i, cell in ipairs(header.cells) do
-    local name = cell:lower()
-    if name ~= "" and ignored[name] or ignored[tostring(i)] then
-      fields[i] = false
-    elseif positions[name] then
-      local why =
-        "the columns %d and %d are both named %s: leave one out, as in --ignore-columns %d"
-      return why:format(positions[name], i, name, i)
-    elseif name == "" or header.named[name] then
-      fields[i], positions[name] = name, name ~= "" and i or nil
-    elseif not utf8.len(cell) then
-      return ("%s is not UTF-8: %s"):format(quote(cell:sub(1, NAME_SHOWN)), ADVICE_ON_ENCODING)
+--- Returns the value of --ignore-columns that leaves out the cells at these positions.
+---@param cells string[]
+---@param positions integer[]
+---@return string
+local function ignoring(cells, positions)
+  local words, first = {}, nil
+  for i, position in ipairs(positions) do
+    if #positions <= NAMES_LISTED then
+      local is_word = cells[position]:find "^[%a_][%w_]*$" and #cells[position] < 64
+      table.insert(words, is_word and cells[position]:lower() or position)
+    elseif positions[i + 1] == position + 1 then
+      first = first or position
     else
-      table.insert(unknown, quote(cell:sub(1, (utf8.offset(cell, NAME_SHOWN) or 0) - 1)))
-      table.insert(choices, cell:find "^[%a_][%w_]*$" and name or tostring(i))
+      words[#words + 1], first = first and first .. "-" .. position or position, nil
+    end
+  end
+  return table.concat(words, ",")
+end
+
+--- Sets header.fields, and adds the cells that fit no column to `problems`.
+---@param header CsvHeader
+---@param options table
+---@param problems ImportProblems
+local function assign_fields(header, options, problems)
+  local cells, ignored = header.cells, find_ignored(header.cells, options)
+  local columns = collections.pluck(header.declared.columns, "name")
+  local found, rivals = names.match(cells, columns, ignored)
+  local unknown, positions, damaged = {}, {}, nil
+  header.fields = {}
+  for i, cell in ipairs(cells) do
+    header.fields[i] = found[i] or cell == "" and not ignored[i] and ""
+    if rivals[i] then
+      local why = "the columns %d and %d are both named %s: leave one out, as in %s"
+      local flags = "--ignore-columns " .. i
+      why = why:format(math.min(i, rivals[i]), math.max(i, rivals[i]), found[rivals[i]], flags)
+      problems:add_cells { { number = header.line, why = why, flags = flags } }
+    elseif not (header.fields[i] or ignored[i]) and utf8.len(cell) then
+      unknown[#unknown + 1], positions[#positions + 1] = cell, i
+    elseif not (header.fields[i] or ignored[i]) then
+      damaged = damaged or cell
     end
   end
 
+  if damaged then
+    local why = "%s is not UTF-8. Either this line is damaged: correct it. Or the whole file has "
+      .. "another encoding: name it, as in --encoding windows-1252"
+    why = why:format(printer.line(damaged))
+    problems:add_cells { { number = header.line, why = why, flags = "--encoding NAME" } }
+  end
   if unknown[1] then
-    local why = "the table %s has no column %s. Its columns are %s. Correct the header, or add "
-      .. "--ignore-columns %s"
-    local ignoring = (options.ignore_columns and options.ignore_columns .. "," or "")
-      .. table.concat(choices, ",")
-    return why:format(
-      options.table,
-      table.concat(unknown, " or "),
-      names_of(declared),
-      ignoring
-    )
+    problems:add_unknown(header.line, unknown, header.declared, ignoring(cells, positions))
+  end
+end
+
+--- Sets header.absent and header.numbered, and adds the columns that must not be absent to
+--- `problems`.
+---@param header CsvHeader
+---@param options table
+---@param problems ImportProblems
+local function find_absent(header, options, problems)
+  local declared, is_given = header.declared, {}
+  for _, name in ipairs(header.fields) do
+    is_given[name] = true
+  end
+  local key = numbering.column_of(declared, options.table)
+  if key and not is_given[key] then
+    header.numbered, is_given[key] = key, true
   end
 
-  local needed = lacking(declared, positions)
-  if options.mode == "update" then -- Only new rows need the other columns.
-    needed = collections.filter(declared.key, function(name) return not positions[name] end)
-  end
-  if needed[1] then
-    local why = "the header lacks %s, which every row of %s needs"
-    return why:format(table.concat(needed, ", "), options.table)
-  end
-
-  header.fields, header.absent = fields, {}
-  for _, column in ipairs(declared.columns) do
-    if not positions[column.name] then table.insert(header.absent, column.name) end
-  end
+  local function is_absent(name) return not is_given[name] end
+  header.absent = collections.filter(collections.pluck(declared.columns, "name"), is_absent)
+  -- With the mode "update", only new rows need the other columns.
+  local needed = options.mode == "update" and collections.filter(declared.key, is_absent)
+    or lacking(declared, is_given)
+  if not needed[1] then return end
+  local why = "the header lacks %s, which every row of %s needs"
+  problems:add(header.line, why:format(problem_lists.brief(needed, ", "), options.table))
 end
 
 ---@param text string
----@param declared table
+---@param declared table?
 ---@param options table
 ---@return string
 local function explain_absence(text, declared, options)
@@ -180,36 +248,58 @@ local function explain_absence(text, declared, options)
   if first_line:find "\0" or not utf8.len(first_line) then
     return "this is not CSV in UTF-8: " .. ADVICE_ON_ENCODING
   end
-  local why = "the file has no header: add a first line that names the columns of %s (%s), with "
-    .. "commas, semicolons or tabs between them"
-  return why:format(options.table, names_of(declared))
+  local columns = declared
+    and problem_lists.brief(collections.pluck(declared.columns, "name"), ", ")
+  local why = "the file has no header: add a first line that names the columns%s, with commas, "
+    .. "semicolons, tabs or | between them"
+  return why:format(columns and (" of %s (%s)"):format(options.table, columns) or "")
 end
 
 --- Returns the header of a file, or calls `reject`.
 ---@param text string the beginning of the file
 ---@param is_whole boolean whether `text` is all of it
----@param declared table the table, as in the schema
+---@param declared table? the table, as in the schema. Without it, the header gets one of its own.
 ---@param options table
+---@param problems ImportProblems gets those that do not keep the rows from being checked
 ---@param reject fun(line: integer?, why: string)
 ---@return CsvHeader
-function M.find(text, is_whole, declared, options, reject)
+function M.find(text, is_whole, declared, options, problems, reject)
   -- Excel's line `sep=;` names the separator.
   local named = text:match '^"?[sS][eE][pP]=([\t,;:|^~])"?[\r\n]'
-  local separators = options.format == "tsv" and { "\t", ",", ";" } or { ",", ";", "\t" }
-  local header, starts = search(text, declared, named and { named } or separators)
+  local separators = named and { named }
+    or options.format == "tsv" and { "\t", ",", ";", "|" }
+    or { ",", ";", "\t", "|" }
+  local starts, at = {}, 1
+  while at <= #text and #starts < LINES_MAX do
+    starts[#starts + 1], at = at, line_after(text, at)
+  end
+
+  local header
+  if declared then
+    header =
+      search(text, starts, declared, separators, numbering.column_of(declared, options.table))
+  else
+    header = guess(text, starts, separators, options)
+  end
   if not header then reject(nil, explain_absence(text, declared, options)) end
   ---@cast header CsvHeader
   if header.after > #text and not is_whole then
     reject(header.line, "the header is too long: check whether a quote is not closed")
   end
+  if header.count > COLUMNS_MAX or header.count == 0 then
+    local why = "the header has %d columns, but a table has 1 to %d: choose them, as with "
+      .. "--ignore-columns 5-9"
+    reject(header.line, why:format(header.count, COLUMNS_MAX))
+  end
+  header.declared, header.quotes = declared or header.declared, options.quotes or header.quotes
   header.is_padded = header.is_padded and not options.verbatim
-  local why = assign_fields(header, declared, options)
-  if why then reject(header.line, why) end
+  assign_fields(header, options, problems)
+  find_absent(header, options, problems)
 
   -- A title fills at most half of the cells, or is narrower than the header. A row of one column
   -- would be right above the header. A column of strings accepts any title, which proves nothing.
   local begins_with_string = false
-  for _, column in ipairs(declared.columns) do
+  for _, column in ipairs(header.declared.columns) do
     if column.name == header.fields[1] then begins_with_string = column.type == "string" end
   end
   header.doubtful_titles = {}

@@ -6,6 +6,7 @@
 --                             moonclave.lines returns them
 --   { table, rows }           rows of an SQL table (formats.lua)
 --   { absent }                the argument of the sink's `tables` (formats.lua)
+--   { numbered }, { used_id } the arguments of the sink's functions of these names
 --   { note }                  a line for the summary
 --   { places }                fields for the plan's `places` (places.lua)
 --   { progress }              a text for the progress bar
@@ -18,9 +19,10 @@ local documents = require "moonclave.cli.import.documents"
 local fail = require "moonclave.base.errors".fail
 local formats = require "moonclave.cli.import.formats"
 local line_formats = require "moonclave.lines"
+local numbering = require "moonclave.cli.import.numbering"
 local process = require "moonclave.process"
 
-local LINE_BYTES_MAX = 1 << 27 -- a longer line cannot fit into a command
+local LINE_BYTES_MAX = 108 << 20 -- CELL_TEXT_BYTES_MAX in src/tools/bindings/cells/cells.h
 local MESSAGE_BYTES = 16384 -- several messages fit into the pipe
 local HASHED_BYTES = 16384
 
@@ -61,12 +63,15 @@ end
 -- Calls take(text) with a text that has whole lines. It returns the rest after the last of them.
 local function each_text(display, options, fingerprint, take)
   local begun, begun_bytes = {}, 0 -- the pieces of a line whose end has not been read
-  formats.each_piece(display, options, function(bytes)
+  return formats.each_piece(display, options, function(bytes)
     bytes = bytes or "\n"
     fingerprint(bytes)
     begun[#begun + 1], begun_bytes = bytes, begun_bytes + #bytes
     if bytes:find("\n", 1, true) then
-      local rest = take(table.concat(begun))
+      local text = table.concat(begun)
+      begun = nil
+      if #text > LINE_BYTES_MAX // 8 then collectgarbage() end
+      local rest = take(text)
       begun, begun_bytes = { rest }, #rest
     end
     if begun_bytes > LINE_BYTES_MAX then
@@ -113,7 +118,7 @@ local function send_file(options, plan, fingerprint, send)
     end
     return text:sub(at)
   end)
-  if not fine then send(channel.pack { number = first, why = why }) end
+  if why then send(channel.pack(fine and { note = why } or { number = first, why = why })) end
 end
 
 local function send_rows(read, options, schema, fingerprint, send)
@@ -123,6 +128,8 @@ local function send_rows(read, options, schema, fingerprint, send)
       fingerprint(rows)
       send(channel.pack { rows = rows, table = name })
     end,
+    numbered = function(name) send(channel.pack { numbered = name }) end,
+    used_id = function(id) send(channel.pack { used_id = id }) end,
     note = function(text) send(channel.pack { note = text }) end,
     places = function(fields) send(channel.pack { places = fields }) end,
     reject = function(number, why) error({ number = number or 0, why = why }) end,
@@ -173,6 +180,10 @@ local function add_messages(cluster, child, plan)
       table.insert(plan.notes, message.note)
     elseif message.absent then
       plan:add_tables(message.absent)
+    elseif message.numbered then
+      numbering.check(plan, message.numbered)
+    elseif message.used_id then
+      plan.key_check.set:note(message.used_id)
     elseif message.places then
       collections.merge(plan.places, message.places)
     elseif message.lines or message.rows then

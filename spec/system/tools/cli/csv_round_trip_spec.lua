@@ -111,8 +111,14 @@ describe("random tables", function()
       local before = rows()
 
       for _, way in ipairs {
-        { extension = "csv", export = "--verbatim", import = "--verbatim" },
-        { extension = seed % 2 == 1 and "tsv" or "csv", import = "--apostrophes=remove" },
+        { extension = "csv", export = "--verbatim", "--verbatim" },
+        { extension = "tsv", export = "--verbatim", "--verbatim" },
+        {
+          extension = seed % 2 == 1 and "tsv" or "csv",
+          "--apostrophes=remove",
+          "--quotes=remove",
+          "--decimal=point",
+        },
       } do
         local names = { "mixed", "sparse", "words" }
         local function path(name) return ("%s/%s.%s"):format(folder.path, name, way.extension) end
@@ -121,11 +127,11 @@ describe("random tables", function()
         end
         must("repl", "-e", "clear{}")
         for _, name in ipairs(names) do
-          must("import", path(name), "--table=" .. name, "--yes", way.import)
+          must("import", path(name), "--table=" .. name, "--yes", table.unpack(way))
         end
         local after = rows()
         for i = 1, math.max(#before, #after) do
-          assert.equal(before[i], after[i], way.import)
+          assert.equal(before[i], after[i], way[1])
         end
       end
     end)

@@ -13,13 +13,18 @@ fsm.sql = { tables = {
     boss = { type = "integer?", references = "people" } } },
   desks = { key = { "id" }, columns = {
     id = "integer", owner = { type = "integer", references = "people", on_delete = "cascade" } } },
+  verses = { key = { "id" }, columns = { id = "integer", line_text = "string?" } },
+  ticks = { key = { "id" }, columns = {
+    id = "integer", line = { type = "integer", references = "verses" } } },
   words_content = { key = { "id" }, columns = { id = "integer" } },
   staff = { key = { "id" }, indexes = { by_mail = { "mail", unique = true } }, columns = {
     id = "integer", mail = "string?", boss = { type = "integer?", references = "staff" } } },
   seats = { key = { "table" }, columns = { table = "string", row = types.map "any" } },
 } }
 function fsm.commands.clear(_, _, ctx)
-  for _, name in ipairs { "desks", "people", "seats" } do ctx.sql.delete(name, "all") end
+  for _, name in ipairs { "desks", "people", "seats", "ticks", "verses" } do
+    ctx.sql.delete(name, "all")
+  end
 end
 return fsm]]
 
@@ -214,7 +219,10 @@ describe("moonclave import", function()
     for second, why in pairs {
       ['{"id":1}]'] = "row 2: the key { 1 } of people is also in row 1",
       ['{"id":2,"a b":1}]'] = "add --ignore-columns 'a b'",
-      ['{"id":2,"ID":3}]'] = "row 2: column ID: the row has this key twice",
+      ['{"id":2,"ID":3}]'] = 'row 2: "ID" is a key that the row has twice',
+      ['{"id":2,"i-d":3}]'] = 'row 2: the keys "i-d" and "id" both name id',
+      ['{"id":2,"a":1,"seen":"1 Mar 2026"},{"id":3,"b":1}]'] = "`--ignore-columns a,b --zone ZONE`",
+      ['{"id":2,\n"name":"\xff"}]'] = "row 2: line 3 is not UTF-8. Either it is damaged",
       ['{"id":2,"extra":{"n":0.1234567890123456789}}]'] = "row 2: column extra: ",
       ['{"id":2,\n"name":x}]'] = "row 2: this is not JSON: line 3 column 8",
       ["2]"] = "row 2: a row must be an object",
@@ -224,6 +232,51 @@ describe("moonclave import", function()
       says(1, why, people("a.json", '[{"id":1},\n' .. second))
     end
     assert.same({}, select_rows "SELECT id FROM people")
+  end)
+
+  cluster.it("numbers rows only where the numbers can be taken for no other rows", function()
+    local function verses(name, text, ...) return import(name, text, "--table=verses", ...) end
+    local csv, rows = "Line Text\na\nb\n", '{"lineText":"c"}\n{"LINETEXT":"c"}\n'
+    says(1, "--mode missing cannot tell", verses("a.csv", csv, "--mode=missing"))
+    says(0, "numbers: the rows from 1 on as verses.id", verses("a.csv"))
+    says(1, "only if the table is empty", verses("a.jsonl", rows))
+    says(1, "--mode update cannot tell", verses("a.jsonl", nil, "--mode=update"))
+    says(0, "imported 2 rows", verses("a.jsonl", nil, "--mode=mirror"))
+    assert.same(
+      { { id = 1, line_text = "c" }, { id = 2, line_text = "c" } },
+      select_rows "SELECT id, line_text FROM verses ORDER BY id"
+    )
+    says(
+      1,
+      "line 3: this row has the key id",
+      verses("b.jsonl", rows .. '{"id":9}', "--mode=mirror")
+    )
+    expect.exit(0, import("ticks.csv", "id,line\n1,2\n", "--table=ticks"))
+    says(1, "give the rows of ticks other parents", verses("a.csv", nil, "--mode=mirror"))
+
+    post "command/clear"
+    shell.write(path "long.csv", "line_text\n" .. ("a\n"):rep(2499) .. "z\n")
+    says(1, "add --from 2002", interrupt("long.csv", "verses"))
+    says(0, "imported 500 rows", verses("long.csv", nil, "--from=2002"))
+    assert.same({ { id = 2500 } }, select_rows "SELECT id FROM verses WHERE line_text = 'z'")
+  end)
+
+  cluster.it("rejects a huge row, or one with thousands of keys, in a few words", function()
+    local keys = {}
+    for i = 1, 30000 do
+      keys[i] = ('"k%d":1'):format(i)
+    end
+    local text = expect.exit(1, people("a.jsonl", ("{%s}"):format(table.concat(keys, ","))))
+    assert.matches("1000 or more different keys", text)
+    assert.is_true(#text < 1000)
+
+    local row = ('{"id":1,"name":"%s"}'):format(("x"):rep(19000000))
+    says(1, "line 1: column name: it takes 19000000 bytes", people("a.jsonl", row))
+    local line = ('{"table":"people","row":%s}'):format(row)
+    assert.matches(
+      "line 2: it takes 190000.*17 MiB",
+      expect.exit(1, import("a.jsonl", EXPORTED .. line))
+    )
   end)
 
   cluster.it("reads a JSON number with the care of a cell", function()

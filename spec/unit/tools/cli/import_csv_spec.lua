@@ -28,6 +28,15 @@ local SCHEMA = {
     key = { "word" },
     columns = { column("text", "string", { optional = true }), column("word", "string") },
   },
+  prices = {
+    key = { "id" },
+    columns = {
+      column("column_3", "string", { optional = true }),
+      column("id", "integer"),
+      column("price_eur", "number"),
+      column("product_name", "string"),
+    },
+  },
   kinds = {
     key = { "id" },
     columns = {
@@ -46,7 +55,8 @@ local folder
 setup(function() folder = shell.folder() end)
 teardown(function() getmetatable(folder).__close(folder) end)
 
--- Returns the rows, each with its `line`, and the notes. Otherwise returns nil and the error.
+-- Returns the rows, each with its `line`, and the notes, which also show the calls of the
+-- sink. Otherwise returns nil and the error.
 local function read(text, options)
   options = options or {}
   options[1], options.table = folder.path .. "/file", options.table or "people"
@@ -54,19 +64,27 @@ local function read(text, options)
   options.zone_periods = options.zone and zone.periods(options.zone)
   shell.write(options[1], text)
 
-  local rows, notes = {}, {}
+  local rows, notes, declared_table = {}, {}, SCHEMA[options.table]
+  local function note(line) table.insert(notes, line) end
   local fine, why = pcall(read_csv, options[1], SCHEMA, options, {
-    rows = function(name, bytes)
+    rows = function(_, bytes)
       for _, values in ipairs(channel.unpack(bytes)) do
         local row = { line = values[1] }
-        for i, declared in ipairs(SCHEMA[name].columns) do
+        for i, declared in ipairs(declared_table.columns) do
           if values[1 + i] ~= channel.null then row[declared.name] = values[1 + i] end
         end
         table.insert(rows, row)
       end
     end,
-    tables = function() end,
-    note = function(note) table.insert(notes, note) end,
+    tables = function(absent) note("absent: " .. table.concat(absent[options.table], ", ")) end,
+    numbered = function(name) note("numbered: " .. name) end,
+    columns = function(names)
+      declared_table = { columns = {} }
+      for i, name in ipairs(names) do
+        declared_table.columns[i] = column(name)
+      end
+    end,
+    note = note,
     reject = function(line, reason) error((line and line .. ": " or "") .. reason, 0) end,
     display = { wait_text = function() end },
   })
@@ -121,7 +139,6 @@ describe("the cells of a CSV file", function()
       ["9007199254740992.0"] = "--accept-rounded",
       ["1.000"] = "is 1.000 with --decimal point, and 1000 with --decimal comma",
       ["0x10"] = "is not an integer",
-      ["NULL"] = "write NULL as an empty cell",
     })
     check_values("integer", { accept_rounded = true }, { ["9.0072E+15"] = 9007200000000000 })
     check_errors("integer", { accept_rounded = true }, { ["1.5"] = "has a fraction" })
@@ -184,6 +201,45 @@ describe("the cells of a CSV file", function()
       ["0.500"] = "is not a number with --decimal comma",
       ["1234.567"] = "is not a number with --decimal comma",
       ["1.23.456"] = "is not a number",
+    })
+  end)
+
+  it(
+    "are not guessed to have a decimal point between tabs or bars, or in one column",
+    function()
+      for _, separator in ipairs { "\t", "|" } do
+        check_errors("number", { separator = separator }, { ["1.500"] = "--decimal comma" })
+        check_values("number", { separator = separator }, { ["1,5"] = 1.5, ["1.5"] = 1.5 })
+        check_values("number", { separator = separator, verbatim = true }, { ["1.500"] = 1.5 })
+      end
+      assert_rejected("--decimal comma", "number\n1.500\n", { table = "kinds" })
+    end
+  )
+
+  it("are NULL if they say so in an optional column that is not text", function()
+    for _, word in ipairs { "NA", "n/a", "#N/A", "NULL", "\\N" } do
+      local text = ("id,boolean,bytes,document,integer,number\n1,W,W,W,W,W"):gsub("W", word)
+      assert.same({ { line = 2, id = 1 } }, (read(text, { table = "kinds" })))
+      assert_rejected("but the column is not optional", "id,name,rank\n1,Ann," .. word)
+    end
+    local text = 'id,name,note\n1,"NA",NA\n'
+    assert.equal("NA", read(text)[1].note)
+    assert.same({ { line = 2, id = 1, name = "NA" } }, (read(text, { null = "NA" })))
+    assert_rejected("the cell is NULL", "id,name\n1,NA", { null = "NA" })
+  end)
+
+  it("are dates with the English names of months, whatever --dates says", function()
+    check_values("integer", { zone = "UTC", dates = "mdy" }, {
+      ["27 Feb 2018"] = 1519689600000,
+      ["01-MAR-2026 12:00"] = NOON_MS,
+      ["1 March 2026 13:00 +01:00"] = NOON_MS,
+      ["Mar 1, 2026, 12:00 PM"] = NOON_MS,
+    })
+    check_errors("integer", { zone = "UTC" }, {
+      ["29 Feb 2018"] = "is not a date of the calendar",
+      ["27-Feb-18"] = "no year of four digits",
+      ["Feb 2018"] = "is not an integer",
+      ["1-Mar"] = "is not an integer",
     })
   end)
 
@@ -300,7 +356,8 @@ describe("the cells of a CSV file", function()
       check_errors("string", {}, {
         ["'+49"] = "--apostrophes",
         ["a\0"] = '"a\\x00" has a zero byte',
-        ["M\xfcller"] = '"M\\xfcller" is not UTF-8: name the file\'s encoding, as in --encoding',
+        ["M\xfcller"] = '"M\\xfcller" is not UTF-8. Either this line is damaged',
+        [("é"):rep(100) .. "\xff"] = 'é\\xff" is not UTF-8',
       })
       check_values("string", { apostrophes = "remove" }, { ["''+49"] = "'+49", ["'s"] = "'s" })
       check_values("string", { apostrophes = "keep" }, { ["'+49"] = "'+49" })
@@ -325,6 +382,7 @@ describe("the rows of a CSV file", function()
     for _, text in ipairs {
       "id,name\n1,Ann\n2,Bo",
       "ID; Name \r\n1;Ann\r\n2;Bo\r\n",
+      "Id|_name_\n1|Ann\n2|Bo\n",
       "name\tid\rAnn\t1\rBo\t2\r",
       '"id","name","rank"\n"1","Ann",""\n"2","Bo",""\n"","",""\n',
       "id,name,,\n1,Ann,,\n2,Bo\n",
@@ -356,7 +414,7 @@ describe("the rows of a CSV file", function()
     )
     assert.matches("skips 3 lines above the header, which is in line 4", notes)
     assert.matches("skips 2 empty rows", notes)
-    assert.matches("defaults or NULL: note, rank", notes)
+    assert.matches("absent: note, rank", notes)
     assert_rejected("4: column id", 'name,"x\ny",id\n"a\nb",,c', { ignore_columns = "2" })
   end)
 
@@ -417,10 +475,10 @@ describe("the rows of a CSV file", function()
     for text, expected in pairs {
       [""] = "the file is empty",
       ["1,Ann\n"] = "no header: add a first line that names the columns of people (id, name,",
-      ["id|name\n"] = "no header",
+      ["id:name\n"] = "no header",
       ["Staff\nid,note\n"] = "2: the header lacks name",
       ["id,name,Name\n"] = "the columns 2 and 3 are both named name",
-      ['id,name,Age,"a\27 b"\n'] = 'no column "Age" or "a\\27 b"',
+      ['id,name,Age,"a\27 b"\n'] = 'no column "Age" or "a\\x1b b"',
       ["id,name,Age,a b\n"] = "--ignore-columns age,4",
       ["id,name,Gr\xf6\xdfe\n"] = "--encoding",
       [",id,name\n0,1,Ann\n"] = '2: column 1: "0" has no name in the header',
@@ -455,16 +513,155 @@ describe("the rows of a CSV file", function()
     end
   end)
 
-  it(
-    "are not read from Postgres' text format, whose backslashes mean something else",
-    function()
-      for _, cell in ipairs { "\\N", "a\\nb", "C:\\\\x" } do
-        local text = "id\tname\n1\t" .. cell
-        assert_rejected("COPY ... (FORMAT csv, HEADER), or add --verbatim", text)
-        assert.equal(cell, read(text, { verbatim = true })[1].name)
-        assert.equal(cell, read((text:gsub("\t", ",")))[1].name)
+  it("need a flag if they may have the escapes of MySQL or Postgres", function()
+    local cases = { ["\\N"] = false, ["a\\nb\\0"] = "a\nb\0", ["C:\\\\x"] = "C:\\x" }
+    for cell, decoded in pairs(cases) do
+      local text = "id\tname\tnote\n1\tAnn\t" .. cell
+      assert_rejected("2: column note: ", text)
+      assert.equal(cell, read(text, { verbatim = true })[1].note)
+      assert.equal(cell, read(text, { escapes = "keep" })[1].note)
+      local rows, why = read(text, { escapes = "decode" })
+      if decoded and decoded:find "\0" then
+        assert.matches('"a\\x0ab\\x00" has a zero byte', why, 1, true)
+      else
+        assert.equal(decoded or nil, rows[1].note)
       end
-      assert.equal("C:\\Users", read("id\tname\n1\tC:\\Users")[1].name)
     end
-  )
+    assert.equal("C:\\Users", read("id\tname\n1\tC:\\Users")[1].name)
+    assert_rejected("a backslash ends the cell", "id\tname\n1\ta\\\n", { escapes = "decode" })
+
+    -- Between commas, only \N shows that the file has escapes.
+    local path = 'id,name,integer\n1,"C:\\\\x",1\n'
+    local kinds = path:gsub("name", "string")
+    assert.equal("C:\\\\x", read(kinds, { table = "kinds" })[1].string)
+    assert_rejected("2: column string: ", kinds .. "2,a,\\N\n", { table = "kinds" })
+    assert_rejected("--escapes decode", "id,name,note\n1,Ann,\\N\n")
+    assert.equal("\\N", read('id,name\n1,"\\N"\n')[1].name)
+  end)
+
+  it("need a flag for the NULL that mysql writes between tabs", function()
+    local text = "id\tname\tnote\n1\tAnn\tNULL\n"
+    assert_rejected('2: column note: "NULL" is also how mysql writes NULL', text)
+    assert.same({ { line = 2, id = 1, name = "Ann" } }, (read(text, { null = "NULL" })))
+    assert.equal("NULL", read(text, { verbatim = true })[1].note)
+  end)
+
+  it("lose no quotes and no rows between tabs or bars", function()
+    local function file_of(names, separator)
+      local lines = { "id,name,rank" }
+      for i, name in ipairs(names) do
+        lines[i + 1] = ("%d,%s,1"):format(i, name)
+      end
+      return (table.concat(lines, "\n"):gsub(",", separator))
+    end
+    for _, separator in ipairs { "\t", "|" } do
+      for _, names in ipairs {
+        { '"Heroes"' },
+        { '"Weird Al', "Low", 'Monday 12"' },
+        { '"Weird Al', 'a ""b""', 'Monday 12"' },
+        { '"Heroes" (live)' },
+        { '"' },
+      } do
+        local text = file_of(names, separator)
+        local _, why = read(text)
+        assert.matches("^2: column name: .*add %-%-quotes keep", why)
+        for i, row in ipairs(assert(read(text, { quotes = "keep" }))) do
+          assert.same({ line = i + 1, id = i, name = names[i], rank = 1 }, row)
+        end
+      end
+    end
+
+    assert.equal('"Heroes"', read(file_of({ '"""Heroes"""' }, "\t"))[1].name)
+    assert.equal("a\tb", read('id\tname\n1\t"a\tb"', { quotes = "remove" })[1].name)
+    assert.equal("a\tb", read('id\tname\n1\t"a\tb"', { verbatim = true })[1].name)
+    assert_rejected("--quotes keep", 'id\tname\n1\t"Heroes"', { verbatim = true })
+    assert.equal("Heroes", read('"id"\t"name"\n1\t"Heroes"')[1].name)
+    assert_rejected(
+      "2: column 3: ",
+      'id\tname\tx\n1\ta\t"b\n2\tc\td"',
+      { ignore_columns = "x" }
+    )
+  end)
+
+  it("fill the columns whose names have the letters and digits of the header", function()
+    local header = "Product Name,Price (EUR),Цена,ID\n"
+    local rows, notes =
+      read("Product name:,\n" .. header .. "Tea,3.5,x,7\n", { table = "prices" })
+    assert.same(
+      { { line = 3, id = 7, product_name = "Tea", price_eur = 3.5, column_3 = "x" } },
+      rows
+    )
+    assert.matches('reads: "Цена" as column_3', notes)
+    assert_rejected(
+      "2: the header is repeated",
+      header .. "\u{feff}" .. header,
+      { table = "prices" }
+    )
+
+    local text = "id,Price EUR,product-name,productName\n1,2,a,b\n"
+    assert_rejected(
+      "the columns 3 and 4 are both named product_name",
+      text,
+      { table = "prices" }
+    )
+    rows = read(text, { table = "prices", ignore_columns = "product-name" })
+    assert.equal("b", rows[1].product_name)
+  end)
+
+  it("are numbered if the file lacks the one integer key", function()
+    local rows, notes = read "Name\nAnn\n\nAnn\n"
+    assert.same(
+      { { line = 2, id = 1, name = "Ann" }, { line = 4, id = 2, name = "Ann" } },
+      rows
+    )
+    assert.matches("^numbered: people\nabsent: note, rank", notes)
+    assert_rejected("the header lacks word", "text\na\n", { table = "words" })
+  end)
+
+  it("are all read, so that one message has every problem and every flag", function()
+    local text = "id,Age,integer,number,string,ID,\n"
+      .. '1,1,03/04/2026,"1,500",a,1,\n'
+      .. '2,1,2026-04-03,"1,5",\'=1,2,x\n'
+      .. "3,1,,0.33333333333333333333,a,3,\n"
+    local _, why = read(text, { table = "kinds" })
+    local flags = "`--ignore-columns 6,age,7 --dates dmy|mdy --zone ZONE --decimal comma "
+      .. "--apostrophes keep|remove --accept-rounded`"
+    assert.equal(flags, why:match "\nThe flags to add are (.*)$")
+    assert.matches("\n  line 4: column number: ", why)
+    assert.matches(
+      'no column "nme".*\n  line 1: the header lacks name',
+      select(2, read "id,nme\n")
+    )
+  end)
+
+  it("get a short message for thousands of unknown columns, and for a huge cell", function()
+    local cells = { "id", "name" }
+    for i = 3, 30000 do
+      cells[i] = "c" .. i
+    end
+    local text = table.concat(cells, ",") .. "\n1,Ann" .. (","):rep(29998)
+    local _, why = read(text)
+    assert.is_true(#why < 500)
+    assert.matches("add %-%-ignore%-columns 3%-30000$", why)
+    assert.equal("Ann", read(text, { ignore_columns = "3-30000" })[1].name)
+    assert_rejected(
+      "2: column name: it takes 19000000 bytes",
+      "id,name\n1," .. ("x"):rep(19000000)
+    )
+  end)
+
+  it("are shown in the summary as --encoding has decoded them", function()
+    local _, notes = read("id,name\n1,Zoë Lee\n2,Bo\xff\n", { encoding = "windows-1252" })
+    assert.matches('check its accents: "ZoÃ« Lee", "Boÿ"', notes, 1, true)
+  end)
+
+  it("are optional strings under proposed names if the app has no table for them", function()
+    local text = "Prices;;;\n\n;Net Price;Note;\n0;1,5;'=1;\n1;2,5;;\n"
+    assert.same({
+      { line = 4, column_1 = "0", net_price = "1,5", note = "'=1" },
+      { line = 5, column_1 = "1", net_price = "2,5" },
+    }, (read(text, { table = "new" })))
+    assert.same({ { line = 2, word = "a|b" } }, (read("Word\na|b\n", { table = "new" })))
+    assert_rejected("the file has no header", "5.1,setosa\n4.9,setosa\n", { table = "new" })
+  end)
 end)

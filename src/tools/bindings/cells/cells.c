@@ -9,6 +9,7 @@
 
 #include <ctype.h>
 #include <stdarg.h>
+#include <stdio.h>
 
 #define SHOWN_BYTES 48 /* of a cell, in an error */
 
@@ -73,7 +74,52 @@ enum error_code cell_check_kind(const struct cell_style *style, const struct sql
                      kind == CELL_TIME ? "plain number" : "time");
 }
 
+struct error *cell_ask(const struct cell_style *style, const char *flags, struct error *error)
+{
+    if (style->history != NULL) style->history->flags = flags;
+    return error;
+}
+
+bool cell_defer(const struct cell_style *style, uint64_t number, const struct error *error)
+{
+    struct cell_history *history = style->history;
+    if (history == NULL || history->flags == NULL) return false;
+    size_t i = 0;
+    while (i < history->problem_count && strcmp(history->problems[i].flags, history->flags) != 0)
+        i++;
+    if (i == history->problem_count && i < sizeof history->problems / sizeof *history->problems) {
+        struct cell_problem *problem = &history->problems[history->problem_count++];
+        *problem = (struct cell_problem){.number = number, .error = *error};
+        snprintf(problem->flags, sizeof problem->flags, "%s", history->flags);
+    }
+    history->flags = NULL;
+    return true;
+}
+
+int cell_push_problems(lua_State *L, const struct cell_style *style)
+{
+    lua_newtable(L);
+    for (size_t i = 0; i < style->history->problem_count; i++) {
+        const struct cell_problem *problem = &style->history->problems[i];
+        lua_newtable(L);
+        set_u64(L, "number", problem->number);
+        set_text(L, "why", problem->error.text);
+        set_text(L, "flags", problem->flags);
+        append_item(L);
+    }
+    return 1;
+}
+
 /* ---- errors ---- */
+
+enum error_code cell_check_size(size_t size, struct error *error)
+{
+    if (size <= CELL_ROW_BYTES_MAX) return ERROR_OK;
+    return error_set(error, ERROR_BAD_REQUEST,
+                     "it takes %zu bytes, which is more than an import can send at once (17 MiB): "
+                     "make it smaller, or use a backup",
+                     size);
+}
 
 /* Appends printable characters as they are, and all other bytes as \xNN. */
 static void append_harmless(struct buffer *out, struct slice text)
@@ -109,10 +155,15 @@ enum error_code cell_reject(struct error *error, struct slice text, const char *
     return ERROR_BAD_REQUEST;
 }
 
-static enum error_code reject_encoding(struct error *error, struct slice text)
+static enum error_code reject_encoding(const struct cell_style *style, struct slice text,
+                                       struct error *error)
 {
-    return cell_reject(error, text,
-                       "is not UTF-8: name the file's encoding, as in --encoding windows-1252");
+    const size_t valid = utf8_valid_size(text);
+    if (valid > SHOWN_BYTES / 2)
+        text = slice_from(text, utf8_prefix_size(text, valid - SHOWN_BYTES / 2));
+    return cell_reject(cell_ask(style, "--encoding NAME", error), text,
+                       "is not UTF-8. Either this line is damaged: correct it. Or the whole file "
+                       "has another encoding: name it, as in --encoding windows-1252");
 }
 
 /* ---- strings and bytes ---- */
@@ -120,14 +171,15 @@ static enum error_code reject_encoding(struct error *error, struct slice text)
 static enum error_code read_string(const struct cell_style *style, struct slice text,
                                    struct buffer *out, struct error *error)
 {
-    if (!utf8_valid(text)) return reject_encoding(error, text);
+    if (cell_check_size(text.size, error) != ERROR_OK) return ERROR_BAD_REQUEST;
+    if (!utf8_valid(text)) return reject_encoding(style, text, error);
     if (text.size > 0 && memchr(text.data, 0, text.size))
         return cell_reject(error, text, "has a zero byte, which a string column cannot hold");
 
     struct buffer restored = {0};
     if (style->apostrophes != APOSTROPHES_KEEP && cell_has_apostrophes(text)) {
         if (style->apostrophes == APOSTROPHES_UNDECIDED)
-            return cell_reject(error, text,
+            return cell_reject(cell_ask(style, "--apostrophes keep|remove", error), text,
                                "has an apostrophe that an export may have added, to keep it from "
                                "being a formula: add --apostrophes remove, or --apostrophes keep");
         cell_remove_apostrophes(text, &restored);
@@ -306,13 +358,27 @@ static enum error_code read_integer_or_time(const struct cell_style *style,
     return code;
 }
 
+/* R, spreadsheets and databases write these for a missing value. */
+static bool is_null_word(struct slice text)
+{
+    return !begins_with_digit(text) &&
+           (slice_is_word(text, "NA") || slice_is_word(text, "N/A") ||
+            slice_is_word(text, "#N/A") || slice_is_word(text, "NULL") || slice_is(text, "\\N"));
+}
+
 static enum error_code read_trimmed(const struct cell_style *style, const struct sql_column *column,
                                     struct slice text, struct buffer *out, struct error *error)
 {
     const char *type = column->type->name;
+    if (is_null_word(text)) {
+        if (!column->optional)
+            return cell_reject(error, text, "stands for NULL, but the column is not optional");
+        mp_write_nil(out);
+        return ERROR_OK;
+    }
     if (strcmp(type, "bytes") == 0) return read_bytes(text, out, error);
     if (text.size == 0) return cell_reject(error, text, "is empty text, which is not a value here");
-    if (!utf8_valid(text)) return reject_encoding(error, text);
+    if (!utf8_valid(text)) return reject_encoding(style, text, error);
 
     if (column->json.size > 0) return read_document(style, column, text, out, error);
     if (strcmp(type, "boolean") == 0) return read_boolean(text, out, error);

@@ -11,16 +11,27 @@
 
 struct lua_State;
 
+/* No cluster accepts a row of this size, so it is rejected before it is copied or unpacked. With
+ * escapes, the text of a row may be six times as long. */
+enum { CELL_ROW_BYTES_MAX = 18 << 20, CELL_TEXT_BYTES_MAX = 6 * CELL_ROW_BYTES_MAX };
+
 /* A period in which a time zone has one offset from UTC. It begins when the previous one ends. */
 struct zone_period {
     int64_t end_s; /* since 1970; the last period has INT64_MAX */
     int64_t offset_s;
 };
 
-/* What the cells of a table's `integer` columns have been so far. */
+/* What the cells of a table have been so far. */
 struct cell_history {
     const struct sql_table *table;
     enum cell_kind { CELL_UNSEEN, CELL_NUMBER, CELL_TIME } kinds[ROWS_COLUMNS_MAX];
+    const char *flags; /* that the last cell has asked for */
+    size_t problem_count;
+    struct cell_problem {
+        uint64_t number;
+        char flags[48];
+        struct error error;
+    } problems[32]; /* the first cell that has asked for each flag */
 };
 
 /* What the user's flags and the file's format say about its cells. Zero means undecided. */
@@ -30,7 +41,7 @@ struct cell_style {
     enum { APOSTROPHES_UNDECIDED, APOSTROPHES_KEEP, APOSTROPHES_REMOVE } apostrophes;
     bool accepts_rounded;
     bool is_verbatim;
-    bool has_semicolons; /* between its cells, so a comma may be a decimal mark */
+    bool may_have_commas; /* as decimal marks, because they do not separate the cells */
     const struct zone_period *periods;
     size_t period_count;
     struct cell_history *history; /* If null, a column may mix times and numbers. */
@@ -45,13 +56,28 @@ struct cell_style *cell_push_style(struct lua_State *L, int options, const struc
 /* Pushes a list with the names of the columns that have had times. Returns 1. */
 int cell_push_time_columns(struct lua_State *L, const struct cell_style *style);
 
+/* Notes that the cell which is being rejected could be read with these flags, which commas
+ * separate. Returns `error`. */
+struct error *cell_ask(const struct cell_style *style, const char *flags, struct error *error);
+
+/* Returns true if a rejected cell has asked for flags. Its error is then kept for
+ * cell_push_problems, and the reader goes on, so that one run finds all flags. */
+bool cell_defer(const struct cell_style *style, uint64_t number, const struct error *error);
+
+/* Pushes a list of { number, why, flags } for the deferred errors. Returns 1. */
+int cell_push_problems(struct lua_State *L, const struct cell_style *style);
+
+/* Fails if a row or a value of this size exceeds CELL_ROW_BYTES_MAX. */
+enum error_code cell_check_size(size_t size, struct error *error);
+
 /* Notes the kind of a cell of an `integer` column. Fails if earlier cells had the other kind, as
  * when a spreadsheet has turned one quantity into a date. */
 enum error_code cell_check_kind(const struct cell_style *style, const struct sql_column *column,
                                 enum cell_kind kind, struct error *error);
 
-/* Appends the value of a cell that is not NULL as msgpack. Otherwise fails with BAD_REQUEST, and
- * leaves `out` unchanged. The error is meant to follow the name of the column and a colon. */
+/* Appends the value of a cell that is not empty as msgpack, which is nil for a word such as NA in
+ * an optional column that is not text. Otherwise fails with BAD_REQUEST, and leaves `out`
+ * unchanged. The error is meant to follow the name of the column and a colon. */
 enum error_code cell_read(const struct cell_style *style, const struct sql_column *column,
                           struct slice text, struct buffer *out, struct error *error);
 

@@ -4,18 +4,20 @@
 
 #include "base/memory.h"
 #include "base/text.h"
+#include "node/protocol/csv/writer.h"
 
 #include <assert.h>
 #include <csv.h>
+#include <ctype.h>
+#include <stdio.h>
 
-#define ROW_BYTES_MAX (1 << 27) /* A longer row cannot fit into a command. */
-#define BLOCK_BYTES   (1 << 16) /* libcsv grows the buffer of a cell in such steps. */
-#define STRICT        (CSV_STRICT | CSV_STRICT_FINI | CSV_REPALL_NL)
+#define BLOCK_BYTES (1 << 16) /* libcsv grows the buffer of a cell in such steps. */
+#define STRICT      (CSV_STRICT | CSV_STRICT_FINI | CSV_REPALL_NL)
 
 struct cell {
     size_t start, size; /* in the reader's `texts` */
     uint64_t line;
-    bool is_quoted;
+    bool is_quoted, is_null;
 };
 
 struct csv_reader {
@@ -28,6 +30,12 @@ struct csv_reader {
     bool has_text_key;             /* The key may consist of empty texts. */
     size_t first_count;            /* of the cells in the first row; 0 before it */
     uint64_t first_line;           /* of that row */
+    int64_t row_count;
+
+    /* \N shows that a file is from MySQL or Postgres, whose other escapes then matter too. */
+    bool has_backslash, may_have_escapes;
+    struct error escape; /* about the first such escape */
+    uint64_t escape_line;
 
     /* The place in the text. */
     uint64_t line; /* on which the current cell has begun */
@@ -69,12 +77,9 @@ static bool has_stopped(const struct csv_reader *reader)
     return reader->outcome.error.code != ERROR_OK;
 }
 
-/* Stops the reader with an error about the cell in a field. */
-static void stop_at(struct csv_reader *reader, uint64_t line, size_t field, const char *reason)
+static void describe(const struct csv_layout *layout, size_t field, const char *reason,
+                     struct error *error)
 {
-    const struct csv_layout *layout = &reader->layout;
-    struct error *error = &reader->outcome.error;
-    reader->outcome.error_line = line;
     if (field < layout->field_count && layout->fields[field] >= 0)
         error_set(error, ERROR_BAD_REQUEST, "column %.*s: %s",
                   SLICE_PRINTF(layout->table->columns[layout->fields[field]].name), reason);
@@ -82,11 +87,37 @@ static void stop_at(struct csv_reader *reader, uint64_t line, size_t field, cons
         error_set(error, ERROR_BAD_REQUEST, "column %zu: %s", field + 1, reason);
 }
 
+/* Stops the reader, unless the cell has asked for a flag. Returns true if the reader goes on. */
+static bool report(struct csv_reader *reader, uint64_t line, const struct error *error)
+{
+    if (cell_defer(&reader->layout.style, line, error)) return true;
+    reader->outcome.error = *error;
+    reader->outcome.error_line = line;
+    return false;
+}
+
+/* Reports an error about the cell in a field. */
+static bool reject_at(struct csv_reader *reader, uint64_t line, size_t field, const char *reason)
+{
+    struct error error;
+    describe(&reader->layout, field, reason, &error);
+    return report(reader, line, &error);
+}
+
 /* ---- rows ---- */
 
 static struct slice text_of(const struct csv_reader *reader, const struct cell *cell)
 {
     return slice_of(reader->texts.data + cell->start, cell->size);
+}
+
+static uint64_t count_line_breaks(struct slice text)
+{
+    uint64_t count = 0;
+    for (size_t i = 0; i < text.size; i++)
+        count +=
+            text.data[i] == '\r' || (text.data[i] == '\n' && (i == 0 || text.data[i - 1] != '\r'));
+    return count;
 }
 
 /* Spreadsheets end rows with any number of empty cells, up to the width of the header. Empty cells
@@ -129,21 +160,64 @@ static bool check_unnamed(struct csv_reader *reader)
         const struct slice text = text_of(reader, &reader->cells[i]);
         if (cell_trim(text).size == 0) continue;
         struct error error;
-        cell_reject(&error, text,
-                    "has no name in the header: name its column, or add --ignore-columns %zu",
-                    i + 1);
-        stop_at(reader, reader->cells[i].line, i, error.text);
-        return false;
+        char flag[48];
+        snprintf(flag, sizeof flag, "--ignore-columns %zu", i + 1);
+        cell_reject(cell_ask(&reader->layout.style, flag, &error), text,
+                    "has no name in the header: name its column, or add %s", flag);
+        if (!reject_at(reader, reader->cells[i].line, i, error.text)) return false;
     }
     return true;
 }
 
-static bool has_name(const struct csv_reader *reader, struct slice name)
+/* `sqlite3 -tabs` and `mysql` write "Heroes" as it is, and a spreadsheet writes """Heroes""". Only
+ * such doubled quotes show that the outer ones are not a part of the text. Quotes around a
+ * separator or a line break may have swallowed other cells. */
+static bool check_quotes(struct csv_reader *reader)
 {
+    const struct csv_layout *layout = &reader->layout;
+    if (layout->quoting != CSV_QUOTES_UNDECIDED || !reader->has_quotes) return true;
+    for (size_t i = 0; i < layout->field_count && i < reader->count; i++) {
+        const struct slice text = text_of(reader, &reader->cells[i]);
+        const int field = layout->fields[i];
+        if (!reader->cells[i].is_quoted) continue;
+        if (layout->style.is_verbatim && cell_needs_quotes(text, layout->separator)) continue;
+        const bool matters = (field >= 0 && cell_is_text_column(&layout->table->columns[field])) ||
+                             count_line_breaks(text) > 0;
+        if (!memchr(text.data, layout->separator, text.size) &&
+            (!matters || memchr(text.data, '"', text.size)))
+            continue;
+
+        struct error error;
+        cell_reject(cell_ask(&layout->style, "--quotes keep|remove", &error), text,
+                    "is in quotes: add --quotes keep if they are a part of the text, as from "
+                    "sqlite3 or mysql, or --quotes remove for the file of a spreadsheet");
+        return reject_at(reader, reader->cells[i].line, i, error.text);
+    }
+    return true;
+}
+
+/* Compares the ASCII letters and digits of a text with those of a column's name. */
+static bool resembles(struct slice text, struct slice name)
+{
+    for (size_t i = 0, k = 0;; i++, k++) {
+        while (i < text.size && text.data[i] < 0x80 && !isalnum(text.data[i]))
+            i++;
+        while (k < name.size && name.data[k] == '_')
+            k++;
+        if (i == text.size || k == name.size) return i == text.size && k == name.size;
+        if (tolower(text.data[i]) != name.data[k]) return false;
+    }
+}
+
+/* The header of a joined file may begin with a byte order mark. */
+static bool has_name(const struct csv_reader *reader, uint32_t column)
+{
+    const struct slice written = reader->layout.header[reader->sources[column]];
     for (size_t i = 0; i < reader->named_count; i++) {
-        const struct slice text = text_trim(text_of(reader, &reader->cells[i]));
-        if (text.size == name.size &&
-            strncasecmp((const char *)text.data, (const char *)name.data, name.size) == 0)
+        struct slice text = text_of(reader, &reader->cells[i]);
+        slice_take_prefix(&text, TEXT_BYTE_ORDER_MARK);
+        if (resembles(text, reader->layout.table->columns[column].name) ||
+            slice_equal(text, written))
             return true;
     }
     return false;
@@ -156,7 +230,7 @@ static bool check_is_no_header(struct csv_reader *reader)
     const struct sql_table *table = reader->layout.table;
     if (reader->imported_count < 2 || reader->layout.style.is_verbatim) return true;
     for (uint32_t i = 0; i < table->column_count; i++) {
-        if (reader->sources[i] >= 0 && !has_name(reader, table->columns[i].name)) return true;
+        if (reader->sources[i] >= 0 && !has_name(reader, i)) return true;
     }
     reader->outcome.error_line = reader->cells[0].line;
     error_set(&reader->outcome.error, ERROR_BAD_REQUEST,
@@ -174,33 +248,87 @@ static bool check_key(struct csv_reader *reader)
         if (field < 0 || reader->cells[field].size > 0 || reader->cells[field].is_quoted)
             return true;
     }
-    stop_at(reader, reader->cells[0].line, (size_t)reader->sources[table->key[0]],
-            "the key is empty: remove the line if it is not a row, or write \"\" for empty text");
+    reject_at(reader, reader->cells[0].line, (size_t)reader->sources[table->key[0]],
+              "the key is empty: remove the line if it is not a row, or write \"\" for empty text");
     return false;
 }
 
-/* Returns true if Postgres' text format, which also has tabs, would give a cell another value. */
+/* Returns true if the text formats of MySQL and Postgres would give a cell another value. */
 static bool has_escape(struct slice text)
 {
-    if (slice_is(text, "\\N")) return true;
     for (const uint8_t *at = text.data, *end = at + text.size;
          (at = memchr(at, '\\', (size_t)(end - at))) != NULL && ++at < end;) {
-        if (*at != 0 && strchr("\\bfnrtv", *at)) return true;
+        if (*at != 0 && strchr("\\0bfnrtv", *at)) return true;
     }
     return false;
+}
+
+/* Replaces the escapes in a cell's text. A backslash at its end may have escaped a separator. */
+static bool decode(struct csv_reader *reader, size_t field)
+{
+    static const char letters[] = "0bfnrtvZ", bytes[] = "\0\b\f\n\r\t\v\x1a";
+    struct cell *cell = &reader->cells[field];
+    uint8_t *text = reader->texts.data + cell->start;
+    size_t size = 0;
+    for (size_t i = 0; i < cell->size; i++) {
+        const bool is_escape = text[i] == '\\';
+        if (is_escape && ++i == cell->size)
+            return reject_at(reader, cell->line, field,
+                             "a backslash ends the cell: write the file without escaped "
+                             "separators and line breaks, as `mysql --batch` does");
+        const char *letter = is_escape ? memchr(letters, text[i], sizeof letters - 1) : NULL;
+        text[size++] = letter ? (uint8_t)bytes[letter - letters] : text[i];
+    }
+    cell->size = size;
+    return true;
+}
+
+static bool resolve_escapes(struct csv_reader *reader)
+{
+    const struct csv_layout *layout = &reader->layout;
+    if (!reader->has_backslash || layout->escapes == CSV_ESCAPES_KEEP) return true;
+    for (size_t i = 0; i < reader->named_count; i++) {
+        struct cell *cell = &reader->cells[i];
+        const struct slice text = text_of(reader, cell);
+        const int field = layout->fields[i];
+        const bool is_null = !cell->is_quoted && slice_is(text, "\\N");
+        if (layout->escapes == CSV_ESCAPES_DECODE) {
+            cell->is_null |= is_null;
+            if (field >= 0 && !is_null && !decode(reader, i)) return false;
+            continue;
+        }
+
+        const bool differs =
+            field >= 0 &&
+            (is_null ? !cell->is_null && cell_is_text_column(&layout->table->columns[field])
+                     : has_escape(text));
+        reader->may_have_escapes |=
+            is_null || (differs && layout->separator == '\t' && !cell->is_quoted);
+        if (!differs || reader->escape_line > 0) continue;
+        struct error error;
+        cell_reject(&error, text,
+                    "may have an escape: add --escapes decode for the text format of MySQL or "
+                    "Postgres, or --escapes keep to keep backslashes");
+        describe(layout, i, error.text, &reader->escape);
+        reader->escape_line = cell->line;
+    }
+    if (reader->escape_line == 0 || !reader->may_have_escapes) return true;
+    return report(reader, reader->escape_line,
+                  cell_ask(&layout->style, "--escapes keep|decode", &reader->escape));
 }
 
 static enum error_code write_value(struct csv_reader *reader, const struct sql_column *column,
                                    const struct cell *cell, struct error *error)
 {
-    const struct cell_style *style = &reader->layout.style;
+    const struct csv_layout *layout = &reader->layout;
+    const struct cell_style *style = &layout->style;
     const struct slice text = text_of(reader, cell);
     struct buffer *out = &reader->outcome.rows;
-    if (reader->layout.separator == '\t' && !style->is_verbatim && !cell->is_quoted &&
-        has_escape(text))
-        return cell_reject(error, text,
-                           "may have an escape of Postgres' text format: write the file with "
-                           "COPY ... (FORMAT csv, HEADER), or add --verbatim to keep backslashes");
+    if (layout->separator == '\t' && !cell->is_quoted && slice_is(text, "NULL") &&
+        layout->null_text.size == 0 && !style->is_verbatim && cell_is_text_column(column))
+        return cell_reject(cell_ask(style, "--null NULL", error), text,
+                           "is also how mysql writes NULL: add --null NULL, or --verbatim to keep "
+                           "it as text");
 
     /* Some programs quote every cell. Empty quotes mean NULL wherever they can mean nothing else,
      * but `sqlite3 -csv` writes them for a blob that begins with a zero byte. */
@@ -211,10 +339,11 @@ static enum error_code write_value(struct csv_reader *reader, const struct sql_c
     else if (is_missing && strcmp(column->type->name, "bytes") == 0)
         is_missing = text.size == 0 && !cell->is_quoted;
 
-    if (!is_missing) return cell_read(style, column, text, out, error);
+    if (!is_missing && !cell->is_null) return cell_read(style, column, text, out, error);
     if (!allows_null && column->initial.size == 0)
         return error_set(error, ERROR_BAD_REQUEST,
-                         "the cell is empty, but the column is not optional and has no default");
+                         "the cell is %s, but the column is not optional and has no default",
+                         cell->is_null ? "NULL" : "empty");
     mp_write_nil(out);
     return ERROR_OK;
 }
@@ -230,27 +359,24 @@ static void write_row(struct csv_reader *reader)
     for (uint32_t i = 0; i < table->column_count; i++) {
         const int field = reader->sources[i];
         struct error error;
-        if (field < 0) {
+        if ((int)i + 1 == reader->layout.numbered) {
+            mp_write_integer(out, ++reader->row_count);
+        } else if (field < 0) {
             mp_write_nil(out);
         } else if (write_value(reader, &table->columns[i], &reader->cells[field], &error) !=
                    ERROR_OK) {
-            out->size = size_before;
-            stop_at(reader, reader->cells[field].line, (size_t)field, error.text);
-            return;
+            if (!reject_at(reader, reader->cells[field].line, (size_t)field, error.text)) break;
+            mp_write_nil(out);
         }
     }
+
+    struct error error;
+    if (!has_stopped(reader) && cell_check_size(out->size - size_before, &error) != ERROR_OK)
+        report(reader, reader->cells[0].line, &error);
+    if (has_stopped(reader)) out->size = size_before;
 }
 
 /* ---- the callbacks of libcsv ---- */
-
-static uint64_t count_line_breaks(struct slice text)
-{
-    uint64_t count = 0;
-    for (size_t i = 0; i < text.size; i++)
-        count +=
-            text.data[i] == '\r' || (text.data[i] == '\n' && (i == 0 || text.data[i - 1] != '\r'));
-    return count;
-}
 
 static void on_cell(void *data, size_t size, void *context)
 {
@@ -260,8 +386,9 @@ static void on_cell(void *data, size_t size, void *context)
     const bool has_value = (reader->layout.style.is_verbatim ? text : cell_trim(text)).size > 0;
 
     if (reader->count < reader->layout.field_count) {
+        const bool is_null = !is_quoted && size > 0 && slice_equal(text, reader->layout.null_text);
         reader->cells[reader->count] =
-            (struct cell){reader->texts.size, size, reader->line, is_quoted};
+            (struct cell){reader->texts.size, size, reader->line, is_quoted, is_null};
         buffer_append_slice(&reader->texts, text);
     } else {
         reader->has_surplus_value |= has_value;
@@ -286,8 +413,8 @@ static void on_row(int end, void *context)
 
     if (!reader->has_value && !(reader->has_quotes && reader->has_text_key))
         reader->outcome.empty_rows++;
-    else if (check_count(reader) && check_unnamed(reader) && check_is_no_header(reader) &&
-             check_key(reader))
+    else if (check_quotes(reader) && check_count(reader) && check_is_no_header(reader) &&
+             check_unnamed(reader) && check_key(reader) && resolve_escapes(reader))
         write_row(reader);
 
     reader->line++;
@@ -305,7 +432,9 @@ struct csv_reader *csv_reader_new(const struct csv_layout *layout)
     struct csv_reader *reader =
         memory_zero(1, sizeof *reader + layout->field_count * sizeof *reader->cells);
     reader->layout = *layout;
-    reader->layout.style.has_semicolons = layout->separator == ';';
+    reader->layout.style.may_have_commas =
+        layout->separator == ';' ||
+        (!layout->style.is_verbatim && (layout->separator != ',' || layout->field_count == 1));
     reader->line = layout->first_line;
     reader->last_visible = '\n';
     init_parser(&reader->parser, layout->separator, layout->is_padded, STRICT);
@@ -320,7 +449,7 @@ struct csv_reader *csv_reader_new(const struct csv_layout *layout)
         reader->imported_count++;
     }
 
-    reader->has_text_key = true;
+    reader->has_text_key = table->key_count > 0;
     for (uint32_t i = 0; i < table->key_count; i++)
         reader->has_text_key &= cell_is_text_column(&table->columns[table->key[i]]);
     return reader;
@@ -335,6 +464,17 @@ void csv_reader_free(struct csv_reader *reader)
     memory_free(reader);
 }
 
+static void reject_quote(struct csv_reader *reader, const char *reason)
+{
+    struct error error;
+    error_set(
+        &error, ERROR_BAD_REQUEST, "%s%s", reason,
+        reader->layout.quoting == CSV_QUOTES_UNDECIDED
+            ? ". If quotes are a part of the text, as from sqlite3 or mysql, add --quotes keep"
+            : "");
+    reject_at(reader, reader->line, reader->count, error.text);
+}
+
 static void parse(struct csv_reader *reader, struct slice text)
 {
     if (has_stopped(reader)) return;
@@ -344,12 +484,11 @@ static void parse(struct csv_reader *reader, struct slice text)
     /* This counts a part of the previous row too, but only what is in the same piece. */
     reader->bytes += text.size;
     if (parsed < text.size && csv_error(&reader->parser) == CSV_EPARSE)
-        stop_at(reader, reader->line, reader->count,
-                "a quote is misplaced or not closed: a cell in quotes must begin and end with "
-                "one, and have two for each quote of its text");
-    else if (parsed < text.size || reader->bytes > ROW_BYTES_MAX)
-        stop_at(reader, reader->line, reader->count,
-                "the row is too long: check whether a quote is not closed");
+        reject_quote(reader,
+                     "a quote is misplaced or not closed: a cell in quotes must begin and end with "
+                     "one, and have two for each quote of its text");
+    else if (parsed < text.size || reader->bytes > CELL_TEXT_BYTES_MAX)
+        reject_quote(reader, "the row is too long: check whether a quote is not closed");
 
     while (text.size > 0 && text.data[text.size - 1] == ' ')
         text.size--;
@@ -360,6 +499,13 @@ static void parse(struct csv_reader *reader, struct slice text)
  * libcsv allows that only without CSV_STRICT, which would also let damaged quotes swallow rows. */
 static void parse_quote(struct csv_reader *reader)
 {
+    if (reader->layout.quoting == CSV_QUOTES_KEEP) {
+        csv_set_quote(&reader->parser, 0);
+        parse(reader, slice_text("\""));
+        csv_set_quote(&reader->parser, '"');
+        return;
+    }
+
     const uint8_t last = reader->last_visible;
     const bool begins_cell = last == reader->layout.separator || last == '\n' || last == '\r';
     if (reader->quotes == QUOTES_NONE) reader->quotes = begins_cell ? QUOTES_AROUND : QUOTES_WITHIN;
@@ -371,6 +517,7 @@ static void parse_quote(struct csv_reader *reader)
 
 struct csv_outcome *csv_reader_feed(struct csv_reader *reader, struct slice text)
 {
+    reader->has_backslash |= text.size > 0 && memchr(text.data, '\\', text.size);
     while (text.size > 0 && !has_stopped(reader)) {
         const uint8_t *quote = memchr(text.data, '"', text.size);
         const size_t size = quote ? (size_t)(quote - text.data) : text.size;
@@ -384,8 +531,7 @@ struct csv_outcome *csv_reader_feed(struct csv_reader *reader, struct slice text
 struct csv_outcome *csv_reader_finish(struct csv_reader *reader)
 {
     if (!has_stopped(reader) && csv_fini(&reader->parser, on_cell, on_row, reader) != 0)
-        stop_at(reader, reader->line, reader->count,
-                "the quote that begins this cell is not closed before the file ends");
+        reject_quote(reader, "the quote that begins this cell is not closed before the file ends");
     return &reader->outcome;
 }
 

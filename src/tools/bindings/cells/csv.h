@@ -15,8 +15,15 @@ struct csv_layout {
     const struct sql_table *table;
     struct cell_style style;
     uint8_t separator;
-    bool is_padded;    /* Spaces outside of quotes are not a part of a cell. */
-    const int *fields; /* one for each cell of the header; no column occurs twice */
+    bool is_padded; /* Spaces outside of quotes are not a part of a cell. */
+    /* Some programs write no quotes around cells, so that a text may begin with one. */
+    enum { CSV_QUOTES_REMOVE, CSV_QUOTES_KEEP, CSV_QUOTES_UNDECIDED } quoting;
+    /* MySQL and Postgres' text format write \t for a tab, and \N for NULL. */
+    enum { CSV_ESCAPES_UNDECIDED, CSV_ESCAPES_KEEP, CSV_ESCAPES_DECODE } escapes;
+    struct slice null_text;     /* stands for NULL in any column, unless it is empty */
+    int numbered;               /* 1 + the position of a column that gets 1, 2, ...; 0: none */
+    const int *fields;          /* one for each cell of the header; no column occurs twice */
+    const struct slice *header; /* the texts of those cells */
     size_t field_count;
     uint64_t first_line; /* the number of the line that is fed first */
 };

@@ -95,14 +95,12 @@ static enum error_code reject_text(struct slice text, bool is_integer, struct er
         return cell_reject(error, text,
                            "has a percent or currency sign: format the column as plain numbers, "
                            "and save the file again");
-    if (slice_is_word(text, "null") || slice_is(text, "\\N"))
-        return cell_reject(error, text, "is not a number: write NULL as an empty cell");
     return cell_reject(error, text, "is not %s",
                        is_integer ? "an integer, or a time such as 2026-03-01T12:00:00Z"
                                   : "a number");
 }
 
-/* Without --decimal, the mark is a point, or in a file with semicolons also a comma. */
+/* Without --decimal, the mark is a point, or a comma if that does not separate the cells. */
 static enum error_code choose_plain(const struct cell_style *style, struct slice text,
                                     bool is_integer, struct plain *plain, struct error *error)
 {
@@ -112,7 +110,7 @@ static enum error_code choose_plain(const struct cell_style *style, struct slice
 
     /* In an integer column, 1.000 is as likely to be a thousand as one, whatever the file is. */
     const bool is_simple = fits && !plain->has_groups;
-    if (is_simple && !style->has_semicolons && !is_integer) return ERROR_OK;
+    if (is_simple && !style->may_have_commas && !is_integer) return ERROR_OK;
 
     struct plain other;
     const bool other_fits = to_plain(text, mark == '.' ? ',' : '.', &other);
@@ -121,11 +119,16 @@ static enum error_code choose_plain(const struct cell_style *style, struct slice
         return cell_reject(error, text, "is not a number with --decimal %s",
                            mark == '.' ? "point" : "comma");
     if (is_simple && !(other_fits && other.has_groups)) return ERROR_OK;
-    if (!fits && !other.has_groups && style->has_semicolons) {
+    if (!fits && !other.has_groups && style->may_have_commas) {
         *plain = other;
         return ERROR_OK;
     }
 
+    cell_ask(style,
+             !fits        ? "--decimal comma"
+             : other_fits ? "--decimal point|comma"
+                          : "--decimal point",
+             error);
     if (fits && other_fits && strcmp(plain->text, other.text) == 0)
         return cell_reject(error, text,
                            "has thousands separators: name the decimal mark of the file, with "
@@ -199,7 +202,7 @@ enum error_code cell_check_digits(const struct cell_style *style, double value, 
     if (style->accepts_rounded || cell_float_keeps_digits(value, number)) return ERROR_OK;
     char stored[32];
     float_text_write(stored, sizeof stored, value);
-    return cell_reject(error, text,
+    return cell_reject(cell_ask(style, "--accept-rounded", error), text,
                        "has more digits than a float holds, and would be stored as %s: add "
                        "--accept-rounded, or keep it as a string",
                        stored);
@@ -256,7 +259,7 @@ enum error_code cell_read_integer(const struct cell_style *style, struct slice t
     const bool may_be_rounded =
         digits.count > 0 && was_float && (digits.last_place > 0 || fabs((double)integer) >= 0x1p53);
     if (may_be_rounded && !style->accepts_rounded)
-        return cell_reject(error, text,
+        return cell_reject(cell_ask(style, "--accept-rounded", error), text,
                            "may have been rounded: save the column with all its digits, or add "
                            "--accept-rounded to store %lld",
                            (long long)integer);

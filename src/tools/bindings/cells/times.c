@@ -2,7 +2,7 @@
  * Reads a date or a time in an `integer` column as milliseconds since 1970. A date alone stands for
  * the beginning of its day, and digits beyond the milliseconds are dropped.
  *
- *   date  2026-03-01, 2026/3/1, 1/3/2026, 01.03.2026 or 01-03-2026
+ *   date  2026-03-01, 2026/3/1, 1/3/2026, 01.03.2026, 01-03-2026, 1 Mar 2026 or March 1, 2026
  *   time  after a T or a space: 12:00, 12:00:00 or 12:00:00.123, possibly with AM or PM
  *   zone  Z, UTC, GMT, +02, +0200, +02:00, or +00:53:28 as Postgres writes it for old times
  */
@@ -15,6 +15,7 @@
 
 struct written_time {
     struct slice date[3]; /* the digits, in the order of the cell */
+    int64_t named_month;  /* if not 0, `date` has only the day and the year */
     int64_t day_s, ms, offset_s;
     bool has_zone;
 };
@@ -30,10 +31,54 @@ static int64_t value_of(struct slice digits)
     return value;
 }
 
-static bool take_date(struct slice *text, struct slice date[3])
+static bool take_word(struct slice *text, const char *word)
 {
+    const size_t size = strlen(word);
+    if (text->size < size || !slice_is_word(slice_of(text->data, size), word)) return false;
+    *text = slice_from(*text, size);
+    return true;
+}
+
+static bool take_month(struct slice *text, int64_t *month)
+{
+    static const char *const names[] = {"January",   "February", "March",    "April",
+                                        "May",       "June",     "July",     "August",
+                                        "September", "October",  "November", "December"};
+    for (int i = 0; i < 12; i++) {
+        const char brief[] = {names[i][0], names[i][1], names[i][2], 0};
+        if (!take_word(text, names[i]) && !take_word(text, brief)) continue;
+        *month = i + 1;
+        return true;
+    }
+    return false;
+}
+
+static bool take_gap(struct slice *text)
+{
+    return slice_take_prefix(text, ", ") || take_space(text) || slice_take_prefix(text, "-");
+}
+
+static bool take_named_date(struct slice *text, struct written_time *time)
+{
+    struct slice *day = &time->date[0], *year = &time->date[2];
+    *day = take_digits(text);
+    if ((day->size > 0 && !take_gap(text)) || !take_month(text, &time->named_month)) return false;
+    if (day->size == 0 && take_gap(text)) *day = take_digits(text);
+    if (!take_gap(text)) return false;
+    *year = take_digits(text);
+    return day->size >= 1 && day->size <= 2 && year->size >= 1 && year->size <= 4;
+}
+
+static bool take_date(struct slice *text, struct written_time *time)
+{
+    const struct slice whole = *text;
+    struct slice *date = time->date;
     date[0] = take_digits(text);
-    if (date[0].size == 0 || date[0].size > 4 || text->size == 0) return false;
+    if (date[0].size > 4 || text->size < 2) return false;
+    if (date[0].size == 0 || !begins_with_digit(slice_from(*text, 1))) {
+        *text = whole;
+        return take_named_date(text, time);
+    }
     const char separator[] = {(char)text->data[0], 0};
     if (separator[0] != '-' && separator[0] != '/' && separator[0] != '.') return false;
 
@@ -53,14 +98,6 @@ static bool take_sixtieths(struct slice *text, int64_t *value)
     *text = slice_from(*text, digits.size);
     *value = value_of(digits);
     return digits.size == 2 && *value < 60;
-}
-
-static bool take_word(struct slice *text, const char *word)
-{
-    const size_t size = strlen(word);
-    if (text->size < size || !slice_is_word(slice_of(text->data, size), word)) return false;
-    *text = slice_from(*text, size);
-    return true;
 }
 
 static bool take_clock(struct slice *text, struct written_time *time)
@@ -109,7 +146,7 @@ static bool take_zone(struct slice *text, struct written_time *time)
 
 static bool parse(struct slice text, struct written_time *time)
 {
-    if (!take_date(&text, time->date)) return false;
+    if (!take_date(&text, time)) return false;
     if (text.size == 0) return true;
     if (!take_word(&text, "T") && !slice_take_prefix(&text, ", ") && !take_space(&text))
         return false;
@@ -118,8 +155,8 @@ static bool parse(struct slice text, struct written_time *time)
 
 bool cell_begins_with_date(struct slice text)
 {
-    struct slice date[3];
-    return take_date(&text, date);
+    struct written_time time;
+    return take_date(&text, &time);
 }
 
 /* ---- meaning ---- */
@@ -137,23 +174,26 @@ static enum error_code find_day(const struct cell_style *style, const struct wri
                            "the file again");
 
     const int64_t year = value_of(year_digits), other = value_of(other_digits),
-                  middle = value_of(time->date[1]);
-    const bool is_open = !is_year_first && style->dates == DATES_UNDECIDED;
-    if (is_open && other <= 12 && middle <= 12 && other != middle && other * middle > 0)
+                  middle = time->named_month ? time->named_month : value_of(time->date[1]);
+    const bool is_fixed = is_year_first || time->named_month;
+    const bool is_open = !is_fixed && style->dates == DATES_UNDECIDED;
+    if (is_open && other <= 12 && middle <= 12 && other != middle && other * middle > 0) {
+        const bool has_zone = time->has_zone || style->period_count > 0;
+        cell_ask(style, has_zone ? "--dates dmy|mdy" : "--dates dmy|mdy,--zone ZONE", error);
         return cell_reject(error, text,
                            "may begin with the day or the month: add --dates dmy or --dates mdy%s",
-                           time->has_zone || style->period_count > 0 ? "" : ", and also --zone");
+                           has_zone ? "" : ", and also --zone");
+    }
 
-    const bool is_swapped =
-        is_open ? middle > 12 : !is_year_first && style->dates == DATES_MONTH_FIRST;
+    const bool is_swapped = is_open ? middle > 12 : !is_fixed && style->dates == DATES_MONTH_FIRST;
     const int64_t month = is_swapped ? other : middle, day = is_swapped ? middle : other;
     *days = dates_days_since_1970(year, month, day);
     if (month >= 1 && month <= 12 && day >= 1 && *days < dates_days_since_1970(year, month + 1, 1))
         return ERROR_OK;
     return cell_reject(error, text, "is not a date of the calendar%s",
-                       is_year_first || is_open ? ""
-                       : is_swapped             ? " with --dates mdy"
-                                                : " with --dates dmy");
+                       is_fixed || is_open ? ""
+                       : is_swapped        ? " with --dates mdy"
+                                           : " with --dates dmy");
 }
 
 /* Returns how often the clocks of the zone show a time, and sets *offset_s if they do. */
@@ -192,7 +232,7 @@ enum error_code cell_read_time(const struct cell_style *style, struct slice text
     const int64_t shown_s = days * DAY_S + time.day_s;
 
     if (!time.has_zone && style->period_count == 0)
-        return cell_reject(error, text,
+        return cell_reject(cell_ask(style, "--zone ZONE", error), text,
                            "has no time zone: name one, as in --zone UTC or --zone Europe/Berlin");
     const int count = time.has_zone ? 1 : find_offset(style, shown_s, &time.offset_s);
     if (count != 1)

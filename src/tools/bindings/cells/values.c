@@ -35,6 +35,8 @@ enum error_code cell_convert(const struct cell_style *style, const struct sql_co
     case MP_INTEGER: write_integer(column, value.integer, out); break;
     case MP_FLOAT: mp_write_float(out, value.number); break;
     case MP_STRING:
+        if (cell_is_text_column(column) && cell_check_size(value.string.size, error) != ERROR_OK)
+            return ERROR_BAD_REQUEST;
         if (cell_is_text_column(column) && rows_is_binary_string(value))
             return cell_reject(error, value.string,
                                "is not UTF-8, or has a zero byte: declare the column as bytes");
