@@ -7,17 +7,22 @@
  *       written. Assign the result to a to-be-closed variable.
  *   database:select(sql) -> list
  *       Runs any statement. Returns the rows as tables of strings, by the names of the columns.
- *   database:read(sql, schema, options, number, take) -> fault, time_columns
+ *   database:read(sql, schema, options, number, take) -> fault, problems, time_columns
  *       Takes a schema (replicated/rows/schema.h) with one table, and a SELECT of its columns in
  *       their order. Calls take(rows, number of the last) with the rows in the form that
  *       formats.lua describes, where the first has the given number. `fault` is nil, or
- *       { number, key, why } for a value that cannot be read.
+ *       { number, why } for the row that has stopped the reading. For `problems`, see
+ *       cell_push_problems in cells/cells.h. A number that SQLite's table declares as a time
+ *       becomes milliseconds if its column is an `integer`.
  */
 #include "tools/bindings/cells/values.h"
 #include "tools/bindings/common/fields.h"
 #include "tools/bindings/modules.h"
+#include "replicated/codecs/float_text.h"
 
+#include <math.h>
 #include <sqlite3.h>
+#include <stdio.h>
 
 #define DATABASE    "moonclave.database"
 #define PIECE_BYTES 65536
@@ -75,18 +80,78 @@ static int select_rows(lua_State *L)
     return 1;
 }
 
+/* ---- times ---- */
+
+/* SQLite's two units for a time, and the one of many programs. A database does not say which it
+ * has, but their ranges are far apart. The last two reach from 1973 to 2286, and as far back. */
+static const struct time_unit {
+    const char *name;
+    double min, max, at_1970, ms;
+} time_units[] = {{"Julian days", 2299160.5, 5373484.5, 2440587.5, 86400000},
+                  {"seconds", 1e8, 1e10, 0, 1000},
+                  {"milliseconds", 1e11, 1e13, 0, 1}};
+
+struct source {
+    bool has_times;
+    const struct time_unit *unit; /* of its numbers so far */
+};
+
+static bool is_time_type(const char *type)
+{
+    return type &&
+           (sqlite3_strlike("DATE%", type, 0) == 0 || sqlite3_strlike("%DATETIME%", type, 0) == 0 ||
+            sqlite3_strlike("TIMESTAMP%", type, 0) == 0);
+}
+
+static enum error_code write_time(struct source *source, double value, struct buffer *out,
+                                  struct error *error)
+{
+    const struct time_unit *unit = NULL;
+    for (size_t i = 0; i < sizeof time_units / sizeof *time_units; i++) {
+        const double size = time_units[i].at_1970 == 0 ? fabs(value) : value;
+        if (size >= time_units[i].min && size < time_units[i].max) unit = &time_units[i];
+    }
+    if (source->unit == NULL) source->unit = unit;
+
+    if (value != 0 && (unit == NULL || unit != source->unit))
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "the unit of the time %.16g is unclear%s%s: import a view that computes "
+                         "milliseconds since 1970, or declare the column as a number",
+                         value, source->unit ? ", as earlier rows have " : "",
+                         source->unit ? source->unit->name : "");
+    mp_write_integer(out, unit ? llround((value - unit->at_1970) * unit->ms) : 0);
+    return ERROR_OK;
+}
+
+/* ---- rows ---- */
+
 static enum error_code write_value(const struct cell_style *style, const struct sql_column *column,
-                                   sqlite3_stmt *row, int position, struct buffer *out,
-                                   struct error *error)
+                                   struct source *source, sqlite3_stmt *row, int position,
+                                   struct buffer *out, struct error *error)
 {
     const int type = sqlite3_column_type(row, position);
+    if (source->has_times && (type == SQLITE_INTEGER || type == SQLITE_FLOAT)) {
+        if (cell_check_kind(style, column, CELL_TIME, error) != ERROR_OK) return ERROR_BAD_REQUEST;
+        return write_time(source, sqlite3_column_double(row, position), out, error);
+    }
+
+    /* A column of SQLite may have numbers among its texts or its bytes. */
+    const bool wants_bytes = cell_has_type(column, "bytes");
+    char digits[32];
     struct mp_item value = {.type = MP_NIL};
-    if (type == SQLITE_INTEGER) {
+    if (type == SQLITE_INTEGER && !wants_bytes) {
         value.type = MP_INTEGER;
         value.integer = sqlite3_column_int64(row, position);
     } else if (type == SQLITE_FLOAT) {
         value.type = MP_FLOAT;
         value.number = sqlite3_column_double(row, position);
+        if (wants_bytes || cell_is_text_column(column)) {
+            if (isinf(value.number))
+                snprintf(digits, sizeof digits, "%s", value.number < 0 ? "-Inf" : "Inf");
+            else
+                float_text_write(digits, sizeof digits, value.number);
+            value = (struct mp_item){.type = MP_STRING, .string = slice_text(digits)};
+        }
     } else if (type != SQLITE_NULL) {
         const void *data = type == SQLITE_TEXT ? sqlite3_column_text(row, position)
                                                : sqlite3_column_blob(row, position);
@@ -96,26 +161,38 @@ static enum error_code write_value(const struct cell_style *style, const struct 
 
     /* Programs often store their bytes as TEXT. Only Postgres' notation needs to be read. */
     struct slice text = value.string;
-    const bool is_exact = type == SQLITE_TEXT
-                              ? cell_has_type(column, "bytes") && !slice_take_prefix(&text, "\\x")
-                              : type == SQLITE_BLOB && !cell_has_type(column, "string");
+    const bool is_exact = type == SQLITE_BLOB ? !cell_has_type(column, "string")
+                                              : value.type == MP_STRING && wants_bytes &&
+                                                    !slice_take_prefix(&text, "\\x");
     if (!is_exact) return cell_convert(style, column, value, out, error);
     mp_write_string(out, value.string);
     return ERROR_OK;
 }
 
-/* Appends the values of the current row. Returns the column at fault, or null. */
-static const struct sql_column *write_values(struct database *database,
-                                             const struct cell_style *style,
-                                             const struct sql_table *table, struct buffer *out,
-                                             struct error *error)
+static void reject_size(struct error *error)
 {
-    for (uint32_t i = 0; i < table->column_count; i++) {
+    error_set(error, ERROR_BAD_REQUEST, "the row has more than %d MiB, which no table can hold",
+              CELL_ROW_BYTES_MAX >> 20);
+}
+
+/* Appends the values of the current row, or sets the error. */
+static void write_values(struct database *database, const struct cell_style *style,
+                         struct source *sources, lua_Integer number, struct buffer *out,
+                         struct error *error)
+{
+    const struct sql_table *table = style->history->table;
+    const size_t start = out->size;
+    for (uint32_t i = 0; i < table->column_count && error->code == ERROR_OK; i++) {
         const struct sql_column *column = &table->columns[i];
-        if (write_value(style, column, database->statement, (int)i, out, error) != ERROR_OK)
-            return column;
+        struct error unfit;
+        if (write_value(style, column, &sources[i], database->statement, (int)i, out, &unfit) !=
+            ERROR_OK) {
+            error_set(error, unfit.code, "column %.*s: %s", SLICE_PRINTF(column->name), unfit.text);
+            if (cell_defer(style, (uint64_t)number, error)) error->code = ERROR_OK;
+        } else if (out->size - start > CELL_ROW_BYTES_MAX) {
+            reject_size(error);
+        }
     }
-    return NULL;
 }
 
 enum { SCHEMA = 3, OPTIONS, NUMBER, TAKE }; /* the arguments of read_rows */
@@ -140,27 +217,39 @@ static int read_rows(lua_State *L)
     luaL_argcheck(L, table != NULL, SCHEMA, "the schema has no table");
     const struct cell_style *style = cell_push_style(L, OPTIONS, table);
 
-    struct error error;
+    struct source sources[ROWS_COLUMNS_MAX] = {0};
+    for (uint32_t i = 0; i < table->column_count; i++)
+        sources[i].has_times = cell_has_type(&table->columns[i], "integer") &&
+                               is_time_type(sqlite3_column_decltype(database->statement, (int)i));
+
     lua_Integer number = luaL_checkinteger(L, NUMBER);
-    for (; step(L, database); number++) {
+    struct error error = {0};
+    for (int status; (status = sqlite3_step(database->statement)) != SQLITE_DONE; number++) {
+        if (status == SQLITE_TOOBIG)
+            reject_size(&error);
+        else
+            check(L, database, status);
+
         const size_t start = rows->size;
         mp_write_array(rows, 1 + table->column_count);
         mp_write_integer(rows, number);
-        const struct sql_column *unfit = write_values(database, style, table, rows, &error);
-        if (unfit) {
-            rows->size = start;
-            hand_over(L, rows, number - 1);
-            lua_newtable(L);
-            set_u64(L, "number", (uint64_t)number);
-            set_slice(L, "key", unfit->name);
-            set_text(L, "why", error.text);
-            return 1;
-        }
+        write_values(database, style, sources, number, rows, &error);
+        if (error.code != ERROR_OK || style->history->problem_count > 0) rows->size = start;
+        if (error.code != ERROR_OK) break;
         if (rows->size >= PIECE_BYTES) hand_over(L, rows, number);
     }
     hand_over(L, rows, number - 1);
-    lua_pushnil(L);
-    return 1 + cell_push_time_columns(L, style);
+
+    if (error.code == ERROR_OK) {
+        lua_pushnil(L);
+    } else {
+        lua_newtable(L);
+        set_u64(L, "number", (uint64_t)number);
+        set_text(L, "why", error.text);
+    }
+    cell_push_problems(L, style);
+    cell_push_time_columns(L, style);
+    return 3;
 }
 
 static int open_database(lua_State *L)
@@ -169,8 +258,13 @@ static int open_database(lua_State *L)
     struct database *database = new_object(L, DATABASE, sizeof *database, 0);
     check(L, database, sqlite3_open_v2(path, &database->connection, SQLITE_OPEN_READONLY, NULL));
     sqlite3_busy_timeout(database->connection, BUSY_MS);
-    /* The file's views and generated columns may call only functions without side effects. */
-    const char *sql = "PRAGMA trusted_schema = OFF; BEGIN; SELECT count(*) FROM sqlite_master";
+    sqlite3_limit(database->connection, SQLITE_LIMIT_LENGTH, CELL_ROW_BYTES_MAX);
+    /* The file's schema may call only functions without side effects. SQLite before 3.41 does not
+     * count the JSON functions among those, and would call the file malformed. This connection
+     * cannot write, and has only SQLite's own functions. */
+    sqlite3_db_config(database->connection, SQLITE_DBCONFIG_TRUSTED_SCHEMA,
+                      sqlite3_libversion_number() < 3041000, NULL);
+    const char *sql = "BEGIN; SELECT count(*) FROM sqlite_master";
     check(L, database, sqlite3_exec(database->connection, sql, NULL, NULL, NULL));
     return 1;
 }

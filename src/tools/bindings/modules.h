@@ -9,7 +9,7 @@ struct lua_State;
 #define MODULE_TABLE(X) \
     X(archive) X(channel) X(folders) X(fsmcore) X(load) X(program) X(replica) X(scripts) X(secret) \
     X(simcore) X(rows) X(sockets) X(tty) X(process) X(lines) X(output) X(csvrows) X(encoding) \
-    X(jsonrows) X(database) X(cmark)
+    X(jsonrows) X(database) X(probe) X(cmark)
 /* clang-format on */
 
 #define X(name) \

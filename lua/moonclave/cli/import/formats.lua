@@ -251,12 +251,13 @@ local function check_flags(options)
 end
 
 --- Sets options.format, unless --format has given it. Raises a usage error if the flags do not fit
---- that format. For a format with a reader, options.table becomes the name of an SQL table, and
---- may be nil only for a database.
+--- that format. For a format with a reader, options.table becomes the name of an SQL table, which
+--- the app may lack. It may be nil only for a database.
 ---@param options table
 ---@param schema table<string, table>
 function M.choose(options, schema)
   local declared = not options.keys[2] and schema[options.keys[1]] or nil
+  options.is_format_implied = not options.format
   options.format = options.format or format_of(options, declared)
   check_flags(options)
   if options.format == "export" then
@@ -264,20 +265,33 @@ function M.choose(options, schema)
     flags.usage("--mode %s is for CSV, plain JSON and SQLite: use --mode replace", options.mode)
   end
 
-  if declared then
+  if declared or options.format == "sqlite" and not options.table then
     options.table = options.keys[1]
-  elseif options.table then
-    flags.usage("--table %s is not an SQL table. %s", options.table, M.describe_tables(schema))
-  elseif options.format ~= "sqlite" then
-    flags.usage("--table must name the table for the rows. %s", M.describe_tables(schema))
+    return
+  end
+
+  -- A declaration is proposed only for a file that can be read twice, and for a new name.
+  local text = options.table or options[1]:match "[^/]*$":gsub("%.%w+$", "")
+  local similar = column_names.match({ text }, collections.keys(schema))[1]
+  if similar or options.keys[2] or options[1] == "-" or program.is_special(options[1]) then
+    local why = options.table and ("--table %s is not an SQL table"):format(options.table)
+      or "--table must name the table for the rows"
+    local advice = similar and ": add --table " .. similar or ". " .. M.describe_tables(schema)
+    flags.usage("%s", why .. advice)
+  end
+  if options.format ~= "sqlite" then
+    options.table = require "moonclave.cli.import.proposal".table_names({ text })[1]
   end
 end
 
---- Returns the reader for the command's options, or nil for the lines of an export.
+--- Returns the reader for the command's options, or nil for the lines of an export. If the app
+--- lacks the table, the reader only proposes its declaration.
 ---@param options table
+---@param schema table<string, table>
 ---@return ImportReader?
-function M.reader(options)
+function M.reader(options, schema)
   local name = FORMATS[options.format or "export"].reader
+  if name and name ~= "sqlite" and not schema[options.table] then name = "proposal.text" end
   return name and require("moonclave.cli.import." .. name)
 end
 

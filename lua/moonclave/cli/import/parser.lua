@@ -200,7 +200,7 @@ end
 -- Gives each line of a file that is not blank to the plan. The path "-" is stdin. Returns the
 -- number of the first invalid line, and a message. Raises an error if the file cannot be read.
 function M.read(cluster, options, plan)
-  local read = formats.reader(options)
+  local read = formats.reader(options, plan.sql_tables)
   local child = process.start(function(send)
     local fingerprint = new_fingerprint()
     if read then

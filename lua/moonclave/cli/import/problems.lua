@@ -32,7 +32,6 @@ function M.brief(items, separator)
 end
 
 --- Adds a flag to the list. Returns false if it is there already.
----@private
 ---@param flag string
 ---@param value string
 ---@return boolean

@@ -141,8 +141,8 @@ describe("moonclave import", function()
   cluster.it(
     "rejects a missing table, and a flag that has no meaning for the format",
     function()
-      says(2, "tables are: desks, people, seats", import("a.csv", "id\n1\n"))
-      says(2, "--table persons is not an SQL table", import("a.json", "[]", "--table=persons"))
+      says(1, "tables are: desks, people, seats", import("a.csv", "id\n1\n"))
+      says(2, "--table People is not an SQL table", import("a.csv", nil, "--table=People"))
       says(2, "--zone has no meaning for the lines", import("a.jsonl", EXPORTED, "--zone=UTC"))
       says(2, "--apostrophes has no meaning", people("a.json", "[]", "--apostrophes=keep"))
     end
@@ -324,7 +324,7 @@ describe("moonclave import", function()
       INSERT INTO people SELECT value, min(value + 1, 20000) FROM generate_series(1, 20000);
       INSERT INTO desks VALUES (1, 20000, 'red'), (2, 'Ann', 'red')]]
     )
-    says(1, "add --ignore-tables logs.", import "shop.db")
+    says(1, "add --ignore-tables logs,texts.", import "shop.db")
     says(1, "add --ignore-columns desks.colour", import("shop.db", nil, "--ignore-tables=logs"))
     local flags = { "--ignore-tables=logs", "--ignore-columns=desks.colour" }
     says(1, "row 2 of desks: column owner: ", import("shop.db", nil, table.unpack(flags)))
