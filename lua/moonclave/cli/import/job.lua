@@ -4,6 +4,7 @@
 -- So each batch is applied exactly once, also when the leader changes.
 -- src/replicated/replica/import.c lists the events that end an import.
 local channel = require "moonclave.channel"
+local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
 local level = require "moonclave.cli.deploy.level"
 local meaning_of = require "moonclave.client.errors".meaning
@@ -27,6 +28,7 @@ local CONFLICTS = { duplicate = true, missing_parent = true }
 -- A node collects somewhat more changes than this before it writes them
 -- (src/node/tables/control/rows_file/writes.c).
 local UNWRITTEN_BYTES, WRITE_WAIT_S = 3 << 19, 2
+local VALIDATION_POLL_S = 0.03
 
 -- Returns an empty batch (spool.lua) for the lines that may be skipped.
 ---@return table
@@ -119,7 +121,7 @@ end
 ---@param first integer
 ---@param unsure integer?
 local function stop(job, code, why, first, unsure)
-  local places = job.plan.places
+  local places = job.plan.steps
   first = job.undecided or first
   local done = job.sent > 0
     and ("The %ss before %s are imported"):format(places.unit, places:name(first))
@@ -163,7 +165,7 @@ local function report_wait(job, number)
   job.waiting_line = number
   job.cluster:wait_text(nil)
   local text = "waiting at %s for an index that is being built: see `moonclave health`"
-  job.cluster:print(text:format(job.plan.places:name(number)))
+  job.cluster:print(text:format(job.plan.order:name(number)))
 end
 
 -- A key whose value has further lines cannot be skipped: they would mix with the client's value.
@@ -183,16 +185,17 @@ end
 ---@param err table
 local function skip(job, batch, position, err)
   local line, last, is_row = batch.numbers[position], batch.ends[position], CONFLICTS[err.code]
-  local code = is_row and err.code or "conflict"
-  table.insert(
-    job.skipped,
-    { line = line, last_line = last, code = code, message = err.message }
-  )
+  local code, order = is_row and err.code or "conflict", job.plan.order
+  table.insert(job.skipped, {
+    line = order:line_of(line),
+    last_line = order:line_of(last),
+    code = code,
+    message = err.message,
+  })
   local count = (is_row or not job.plan.mode) and batch.counts[position]
     or 1 + #(job.plan.attached[line] or {})
   job.skipped_count = job.skipped_count + count
-  local places = job.plan.places
-  local where = last > line and places:span(line, last) or places:name(line)
+  local where = last > line and job.plan.steps:span(line, last) or order:name(line)
   job.cluster:wait_text(nil)
   job.cluster:print(("skipped %s: %s"):format(where, err.message))
 end
@@ -246,7 +249,7 @@ local function send(job, batch, first, last, cause)
     return job.progress(passed)
   end
 
-  local number, places = batch.numbers[first], job.plan.places
+  local number, places = batch.numbers[first], job.plan.steps
   if err.code == "index_not_ready" then -- A delete needs the index of a new reference.
     report_wait(job, number)
     sleep(err.retry_after_ms / 1000)
@@ -278,7 +281,8 @@ local function send(job, batch, first, last, cause)
     stop(job, err.code, err.message, number)
   end
   if not cause or err.code ~= "missing_parent" or err.message == cause.err.message then
-    local where = first == last and places:name(number) or places:span(number, batch.ends[last])
+    local where = first == last and job.plan.order:name(number)
+      or places:span(number, batch.ends[last])
     cause = { err = err, where = where }
   end
   if first == last and may_skip(job.plan, number, err) then
@@ -327,7 +331,7 @@ end
 ---@param plan table
 local function await_written(cluster, plan)
   for name in pairs(plan.rows) do
-    if plan.rules:concern(name) then
+    if plan.rules:make_node_read(name, plan.checked[name]) then
       local sql = ('SELECT 1 FROM "%s" LIMIT 0'):format(name)
       local _, err = cluster.client:query("$sql", { sql = sql }, { timeout = WRITE_WAIT_S })
       if err then return end
@@ -361,9 +365,9 @@ local function check_gap(plan, name, records)
   if not line then
     local why = "no import of this file is unfinished under this name, so the cluster may lack the "
       .. "%ss before %d: import the whole file. --mode missing adds only what the cluster lacks"
-    return why:format(plan.places.unit, plan.from)
+    return why:format(plan.steps.unit, plan.from)
   end
-  if fingerprint ~= plan.places.fingerprint then
+  if fingerprint ~= plan.steps.fingerprint then
     return "the file has changed since its import stopped, or is read with other flags or by "
       .. "another release, so --from might leave out the wrong rows: import the whole file again. "
       .. "--mode missing adds only what the cluster lacks"
@@ -371,7 +375,7 @@ local function check_gap(plan, name, records)
   if line > plan.last_passed or plan.mode == "missing" and not has_locks then return nil end
 
   local text = "--from leaves out %s, which the earlier import had not reached"
-  text = text:format(plan.places:span(line, plan.last_passed))
+  text = text:format(plan.steps:span(line, plan.last_passed))
   if line <= plan.previous_passed then return ("%s: use --from %d"):format(text, line) end
   return nil, ("warning: %s. To add them, import the file with --mode missing"):format(text)
 end
@@ -422,6 +426,24 @@ function M.begin(job, plan, record)
   return reply.last_id
 end
 
+-- If one of these imports may have suspended indexes, waits until the leader has built and
+-- validated them. A command that needed one earlier would delay all others. An error ends the wait,
+-- and the next request reports it.
+---@param job import.Job
+---@param records table[]
+local function await_indexes(job, records)
+  local is_waiting = collections.filter(records, function(record) return record.checked end)[1]
+  while is_waiting do
+    if process.take_signal() then
+      fail("unavailable", "interrupted while the indexes are built: see `moonclave health`")
+    end
+    sleep(VALIDATION_POLL_S)
+    local fine, status = pcall(job.cluster.current_status, job.cluster)
+    is_waiting = fine and status.tables_indexes and status.tables_indexes.validating > 0
+    job.cluster:wait_text(is_waiting and "building the indexes" or nil)
+  end
+end
+
 -- Ends the import, and the earlier ones that it has completed.
 ---@param job import.Job
 local function finish(job)
@@ -432,9 +454,13 @@ local function finish(job)
   for _, text in ipairs(unfinished.describe(others)) do
     job.cluster:print(("unfinished: %s. See `moonclave health`"):format(text))
   end
+  if job.record.checked then -- Removing the record does this too, so an error can wait.
+    submit(job, channel.pack { { since = job.since, validates = true } })
+    await_indexes(job, { job.record })
+  end
   local err = remove_records(job, records, { since = job.since })
   if not err then return end
-  local sent = ("All %ss were sent"):format(job.plan.places.unit)
+  local sent = ("All %ss were sent"):format(job.plan.steps.unit)
   if err.code == "conflict" then fail_ended(job, err, sent .. ", but") end
   fail(
     err.code,
@@ -450,6 +476,7 @@ end
 function M.complete(job)
   local objection = check_gap(job.plan, job.record.name, job.earlier) -- They may have changed.
   if objection then M.withdraw(job, "conflict", objection) end
+  await_indexes(job, job.earlier)
   send_all(job, job.plan)
   finish(job)
 end
@@ -469,6 +496,7 @@ function M.abandon(options, cluster)
   local header = { fence = 0, since = status.applied_index, abandons = true }
   local reply, err = submit(job, channel.pack { header })
   local records, lines = reply and reply.unfinished or {}, {}
+  await_indexes(job, records)
   err = err or remove_records(job, records)
   if err then fail(err.code, "%s. Repeat the command", err.message) end
   for i, text in ipairs(unfinished.describe(records)) do

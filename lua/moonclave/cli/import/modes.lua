@@ -81,7 +81,7 @@ function M.check_new_row(plan, name, number)
     if not (column.optional or column.fill or column.default ~= nil) then
       local text = "%s: %s: %s has no row with this key, and a new row needs the column %s. "
         .. "Nothing was imported"
-      fail("bad_request", text, plan.file_name, plan.places:name(number), name, column.name)
+      fail("bad_request", text, plan.file_name, plan.order:name(number), name, column.name)
     end
   end
 end

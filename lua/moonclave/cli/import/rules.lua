@@ -3,6 +3,8 @@
 -- Like the state machine, it checks unique indexes at each row, and references at the end of each
 -- batch. The index keys come from the machine's own encoder. A temporary database maps primary keys
 -- and unique values to the last line that had them, and lists the lines that later ones replace.
+-- A table whose rows replace none needs less: its unique values go to a key set, which is searched
+-- at the end, and its primary keys matter only if it is a parent.
 -- Parents are also looked up in the cluster, but its rows are not searched for duplicates or
 -- children. Filled and computed columns get their values from the app's own functions first.
 local archive = require "moonclave.archive"
@@ -12,6 +14,7 @@ local line_formats = require "moonclave.lines"
 local printer = require "moonclave.base.printer"
 
 local LOOKUP_ROWS = 400 -- one SELECT looks up this many parents
+local NOTED_MAX = 200000 -- a reference remembers this many parents
 local WITHOUT_RULE = ". To import the rows as they are, deploy the app without this rule"
 local PARENTS_FIRST = ". If that row comes much later, sort the file so that parents come first, "
   .. "or deploy the app without the reference, import, and add the reference again"
@@ -30,22 +33,25 @@ M.ADVICE = {
 
 -- `options` has name (of the file), places, schema, existing (existing.lua), batch_lines (the
 -- most), load_app (which returns a machine with the cluster's app), and keeps_first if a row never
--- replaces another. The result has `unchecked`, the set of the tables whose rows in the cluster
--- could conflict with the file. With the option skips_orphans, a missing parent is no error, and
--- the result has the line of one such child as `orphan_line`.
+-- replaces another. has_distinct_keys(name) returns true if no key of that table occurs twice, and
+-- no line empties it after a row. The result has `unchecked`, the set of the tables whose rows in
+-- the cluster could conflict with the file. With the option skips_orphans, a missing parent is no
+-- error, and the result has the number of one such child as `orphan_line`.
 function M.new(options)
   local self = setmetatable({
     options = options,
     seen = archive.seen_keys(),
+    unique_values = line_formats.key_set(),
     tables = {},
     references = {},
-    lines = {}, -- those of the batch that wait for apply_lines, as { target, number, keys }
+    lines = {}, -- those that wait for apply_lines, as { target, number, keys of several rows }
     unchecked = {},
   }, M)
 
   for name, declared in pairs(options.schema) do
     -- `emptied` is the last line that has emptied the table.
-    local target = { name = name, declared = declared, unique = {}, emptied = 0 }
+    local target =
+      { name = name, declared = declared, unique = {}, references = {}, emptied = 0 }
     target.checker = line_formats.checker { [name] = declared }
     for _, index in ipairs(declared.named_indexes or {}) do
       if index.unique then table.insert(target.unique, index) end
@@ -54,7 +60,7 @@ function M.new(options)
   end
 
   for _, name in ipairs(printer.sorted_keys(options.schema)) do
-    local position = 1 + #self.tables[name].unique
+    local position = 2 + #self.tables[name].unique
     for _, column in ipairs(options.schema[name].columns) do
       local child, parent = self.tables[name], self.tables[column.references]
       if column.fill or column.computed then
@@ -63,18 +69,22 @@ function M.new(options)
       end
       if column.references then position = position + 1 end
       if parent then
-        child.has_rules, parent.has_rules = true, true
+        child.has_rules, parent.has_rules, parent.is_parent = true, true, true
         table.insert(self.references, {
           child = child,
           parent = parent,
           column = column.name,
-          position = position, -- of its value in the keys of a line
+          position = position, -- of its value in the keys of a row
           waiting = {}, -- the children whose parents have not been found, as { number, value }
           sample = {}, -- the first children with different parents, in the same form
           sampled = {}, -- their values, as a set
+          noted = {}, -- some of the values that are waiting or were found, as a set
+          noted_count = 0,
         })
+        table.insert(child.references, self.references[#self.references])
       end
     end
+    self.tables[name].width = position -- the number of keys of a row
   end
   return self
 end
@@ -95,6 +105,22 @@ local function is_present(self, target, number)
   return number > target.emptied and stored(self.seen:find("replaced " .. number)) == 0
 end
 
+local function reject_duplicate(self, name, index, number, earlier)
+  local text = "the row is a duplicate of %s in the unique index %s.%s"
+  local advice, where = M.ADVICE.duplicate, place(self, earlier)
+  reject(self, "duplicate", advice, number, text, where, name, index)
+end
+
+-- Raises the error for the first duplicate in a table with distinct keys. Call it after the last
+-- batch.
+function M:check_duplicates()
+  local number, earlier, key = self.unique_values:find_duplicate()
+  if not number and not earlier then return end
+  stored(number, nil, "a temporary file cannot be written: " .. earlier)
+  local name, index = key:match "^(.-)%.(.-)\0"
+  reject_duplicate(self, name, index, number, earlier)
+end
+
 -- ---- references ----
 
 local function file_has_parent(self, parent, value)
@@ -104,6 +130,10 @@ end
 -- If a later line empties the parents' table, its batch must bring back the parents of all
 -- children. To see that it does not, one more parent than fits into a batch is enough.
 local function add_child(self, reference, child)
+  if reference.noted_count == NOTED_MAX then
+    reference.noted, reference.noted_count = {}, 0
+  end
+  reference.noted[child.value], reference.noted_count = true, reference.noted_count + 1
   table.insert(reference.waiting, child)
   if #reference.sample > self.options.batch_lines or reference.sampled[child.value] then
     return
@@ -147,6 +177,7 @@ local function check_reference(self, reference)
   if orphan and self.options.skips_orphans then
     self.orphan_line, reference.waiting = self.orphan_line or orphan.number, {}
   elseif orphan then
+    self:check_duplicates()
     local text, what = "%s refers to a missing row of %s", describe_child(reference, orphan)
     local advice = reference.child == parent and PARENTS_FIRST or M.ADVICE.missing_parent
     reject(self, "missing_parent", advice, orphan.number, text, what, parent.name)
@@ -170,6 +201,7 @@ end
 
 local function empty_table(self, line)
   for _, reference in ipairs(self.references) do
+    reference.noted, reference.noted_count = {}, 0
     if reference.parent == line.target then find_parents(self, reference) end
     if reference.child == line.target then
       reference.sample, reference.sampled = {}, {}
@@ -178,34 +210,49 @@ local function empty_table(self, line)
   line.target.emptied = line.number
 end
 
-local function check_unique(self, line)
-  local target, number = line.target, line.number
-  for i, index in ipairs(target.unique) do
-    local key = line.keys[1 + i]
-    if key then
+-- In these three functions, the keys of a row (checker.h) follow the position `at` of `keys`.
+local function check_unique(self, target, keys, at, is_distinct)
+  local number = keys[at + 1]
+  for i = 1, #target.unique do
+    local key = keys[at + 2 + i]
+    if key and is_distinct then
+      self.unique_values:add(key, number)
+    elseif key then
       local earlier = stored(self.seen:add(key, number))
       if is_present(self, target, earlier) then
-        local text = "the row is a duplicate of %s in the unique index %s.%s"
-        local advice, where = M.ADVICE.duplicate, place(self, earlier)
-        reject(self, "duplicate", advice, number, text, where, target.name, index.name)
+        reject_duplicate(self, target.name, target.unique[i].name, number, earlier)
       end
-      if target.emptied == 0 then self.unchecked[target.name] = true end
+    end
+    if key and target.emptied == 0 then self.unchecked[target.name] = true end
+  end
+end
+
+local function add_children(self, target, keys, at)
+  for i = 1, #target.references do
+    local reference = target.references[i]
+    local value = keys[at + reference.position]
+    if value and not reference.noted[value] then
+      add_child(self, reference, { number = keys[at + 1], value = value })
     end
   end
 end
 
-local function put_row(self, line)
-  local target = line.target
-  local replaced = stored(self.seen:add(line.keys[1], line.number))
-  if replaced > target.emptied then
-    if self.options.keeps_first then return end
-    stored(self.seen:add("replaced " .. replaced, line.number))
-  end
-  check_unique(self, line)
-  for _, reference in ipairs(self.references) do
-    local value = line.keys[reference.position]
-    if reference.child == target and value then
-      add_child(self, reference, { number = line.number, value = value })
+-- Returns false if the row is not written, because an earlier one has its key.
+local function add_primary_key(self, target, keys, at)
+  local replaced = stored(self.seen:add(keys[at + 2], keys[at + 1]))
+  if replaced <= target.emptied then return true end
+  if self.options.keeps_first then return false end
+  stored(self.seen:add("replaced " .. replaced, keys[at + 1]))
+  return true
+end
+
+local function put_rows(self, line)
+  local target, keys = line.target, line.keys
+  local is_distinct = self.options.has_distinct_keys(target.name)
+  for at = 0, #keys - 1, target.width do
+    if is_distinct and not target.is_parent or add_primary_key(self, target, keys, at) then
+      check_unique(self, target, keys, at, is_distinct)
+      add_children(self, target, keys, at)
     end
   end
 end
@@ -221,9 +268,22 @@ local function completed(self, target, row)
   fail("bad_request", text, self.options.name, place(self, number), name, err.message)
 end
 
--- Returns true if the table has a rule or a required column with a function, or if a reference
--- leads to it.
-function M:concern(name) return self.tables[name].has_rules end
+-- Returns true if a node may read the table for its rules. `is_checked` means that it does not look
+-- for duplicates there.
+function M:make_node_read(name, is_checked)
+  return self.tables[name].is_parent or self.tables[name].has_rules and not is_checked
+end
+
+-- Returns true if the table has a unique index, but a node needs no index for the rows of the file:
+-- it stores the very values that are checked here, and deletes no parent after the first row.
+function M:may_suspend_indexes(name)
+  local target = self.tables[name]
+  if not target.unique[1] or target.has_fills then return false end
+  for _, reference in ipairs(target.references) do
+    if reference.parent.emptied > target.first then return false end
+  end
+  return true
+end
 
 -- Adds a line that empties a table to the batch.
 function M:add_emptying(number, name)
@@ -235,17 +295,21 @@ end
 function M:add_rows(name, rows)
   local target = self.tables[name]
   if not target.has_rules then return end
-  local list, numbers = target.checker:split(rows)
-  for i, row in ipairs(list) do
-    local keys =
-      target.checker:rule_keys(target.has_fills and completed(self, target, row) or row)
-    table.insert(self.lines, { target = target, number = numbers[i], keys = keys })
+  if target.has_fills then
+    local list = target.checker:split(rows)
+    for i, row in ipairs(list) do
+      list[i] = completed(self, target, row)
+    end
+    rows = table.concat(list)
   end
+  local keys = target.checker:rule_keys(rows)
+  target.first = target.first or keys[1]
+  table.insert(self.lines, { target = target, number = keys[1], keys = keys })
 end
 
 local function apply_lines(self)
   for _, line in ipairs(self.lines) do
-    local apply = line.keys and put_row or empty_table
+    local apply = line.keys and put_rows or empty_table
     self.batch_first = self.batch_first or line.number
     apply(self, line)
   end

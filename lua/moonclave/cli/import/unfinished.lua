@@ -21,8 +21,8 @@ end
 function M.record(plan, file_name, only)
   local name = file_name:match "[^/]*$" .. (only and " --table " .. only or "")
   local record = { name = name, line = plan.from, keys = #plan.refilled > PATHS_MAX or nil }
-  record.unit = plan.places.unit ~= "line" and plan.places.unit or nil
-  record.fingerprint = plan.places.fingerprint
+  local unit = plan.steps.is_sorted and "position" or plan.steps.unit
+  record.unit, record.fingerprint = unit ~= "line" and unit or nil, plan.steps.fingerprint
   for _, path in ipairs(plan.refilled) do
     record.keys = with_path(record.keys, path, 1)
   end
@@ -32,6 +32,14 @@ function M.record(plan, file_name, only)
   end
   for table_name, is_emptied in pairs(plan.emptied) do
     if is_emptied then record.tables = with_path(record.tables, { table_name }, 1) end
+  end
+  for table_name in pairs(plan.status.level >= 8 and plan.rows or {}) do
+    local path = { table_name }
+    if plan:has_found_empty(table_name) then record.empty = with_path(record.empty, path, 1) end
+    if plan.checked[table_name] then
+      record.tables = with_path(record.tables, path, 1)
+      record.checked = with_path(record.checked, path, 1)
+    end
   end
   return record
 end
@@ -49,7 +57,9 @@ end
 -- `new` has ended: that import has resumed it, repeated it, or replaced all its tables again.
 function M.completes(new, old)
   if new.line > 1 and new.name == old.name then return true end
-  if not (old.keys or old.tables) then return new.name == old.name end
+  local has_replaced = old.keys or not covers(old.empty, old.tables)
+  if not has_replaced and new.name == old.name then return true end
+  if not (old.keys or old.tables) then return false end
   return covers(new.keys, old.keys) and covers(new.tables, old.tables)
 end
 

@@ -53,6 +53,7 @@ local function outcome(lines)
     existing = { find_rows = find_rows },
     batch_lines = 4,
     keeps_first = lines.keeps_first,
+    has_distinct_keys = function() return lines.is_distinct end,
   }
   local fine, err = pcall(function()
     for number, line in ipairs(lines) do
@@ -66,6 +67,7 @@ local function outcome(lines)
       end
     end
     check:end_batch()
+    check:check_duplicates()
   end)
   if fine then return "ok" end
   local text = assert(err.code, err)
@@ -79,6 +81,16 @@ describe("the check before an import", function()
   it("compares rows with case folding, defaults, partial indexes and NULL", function()
     assert.equal("duplicate 3 1", outcome { user(1, "Ä"), NEXT_BATCH, user(2.0, "ä", 1) })
     assert.equal("ok", outcome { user(1, "a"), user(2, "a", 2), user(3), user(4) })
+  end)
+
+  it("finds the first duplicate, also before an orphan, if no row replaces another", function()
+    local lines =
+      { user(1, "Ä"), user(2, "b"), NEXT_BATCH, user(3), user(4), is_distinct = true }
+    assert.equal("ok", outcome(lines))
+    table.move({ user(5, "B"), user(6, "ä"), post(1, 2), post(2, 7) }, 1, 4, 6, lines)
+    assert.equal("duplicate 6 2", outcome(lines))
+    lines[6], lines[7] = user(5, "c"), user(6, "ä", 2)
+    assert.equal("missing_parent 9", outcome(lines))
   end)
 
   it("frees the values of rows that are replaced or deleted", function()

@@ -70,6 +70,16 @@ void locks_check_rows(lua_State *L, struct slice name)
     if (fsm_of(L)->obeys_locks && locks_cover_rows(fsm_of(L), name)) locks_defer_call(L);
 }
 
+void locks_note_write(struct fsm *fsm, struct slice name)
+{
+    const struct state_table *record;
+    for (uint64_t i = 0; (record = record_at(fsm, i)) != NULL; i++) {
+        struct state_table *empty = state_get_table(record, state_key_text("empty"));
+        if (empty && fsm->purpose != FSM_IMPORT)
+            state_put(fsm->state, empty, state_key_string(name), state_nil());
+    }
+}
+
 /* The next two functions run only while there are locks. They are never inlined, so that
  * fsm_handle_index does not contain a copy of state_get for each of their lookups. */
 __attribute__((noinline)) void locks_check_use(lua_State *L, const struct state_table *table)

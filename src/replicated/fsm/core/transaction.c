@@ -11,6 +11,7 @@
 #include "base/hash.h"
 #include "base/memory.h"
 #include "replicated/fsm/core/app.h"
+#include "replicated/fsm/core/locks.h"
 #include "replicated/fsm/core/system_root.h"
 #include "replicated/state/readers.h"
 
@@ -106,6 +107,8 @@ void rows_end(struct fsm *fsm, bool commits)
 
     FOR_EACH_TABLE (table, &fsm->app->tables) {
         if (commits && table->needs_mark && table->keep_ms > 0) set_mark(fsm, table);
+        if (commits && table->needs_mark && fsm->settings.level >= LEVEL_1_3)
+            locks_note_write(fsm, table->name);
         table->needs_mark = false;
     }
 

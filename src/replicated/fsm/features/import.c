@@ -10,17 +10,19 @@
  *   {row, table}      puts a row into an SQL table; with `absent`, only if no row has its key
  *   {columns, rows, table}   from level 7 on, does the same for a list of rows. Each is a list
  *                     with a value for each name in `columns`
- *                     From level 8 on, `insert` rejects a row if its key has another one, and
- * `keep` lists the columns whose values stay in an existing row {range, table}    deletes the rows
- * whose first key column is in a range, as ctx.sql.delete does {cancel}          cancels the timers
- * of the commands whose names begin with this string {since, ...}      the header; with `last_id`,
- * it moves the counter of ctx.new_id
+ *   {range, table}    deletes the rows whose first key column is in a range, as ctx.sql.delete does
+ *   {cancel}          cancels the timers of the commands whose names begin with this string
+ *   {since, ...}      the header; with `last_id`, it moves the counter of ctx.new_id
+ *
+ * From level 8 on, a write with `rows` may have `insert`, which rejects a row if its key has
+ * another one, or `keep`, which lists the columns whose values stay in an existing row.
  *
  * These writes keep the record of an import (unfinished.c):
  *
  *   {unfinished}      adds this record
  *   {since, line}     a header that also notes the line at which the import can be resumed
  *   {finished}        removes the record with this id
+ *   {since, validates}   from level 8 on, a header that ends the suspension of indexes
  *
  * Most values are records, which go from these bytes into the tree. Any other value is unpacked,
  * and assigned as a script would assign it. The values of `rows` never become Lua values.
@@ -29,11 +31,13 @@
 
 #include "base/msgpack/inline.h"
 #include "replicated/fsm/calls/calls.h"
+#include "replicated/fsm/core/app.h"
 #include "replicated/fsm/core/system_root.h"
 #include "replicated/fsm/features/timers.h"
 #include "replicated/fsm/handles/expiry.h"
 #include "replicated/fsm/handles/handles.h"
 #include "replicated/fsm/sql/rows.h"
+#include "replicated/fsm/sql/sql.h"
 #include "replicated/request/import.h"
 #include "replicated/vm/tree.h"
 
@@ -41,11 +45,12 @@
 
 /* A write is an array of these fields, each as msgpack. A field that it lacks has no bytes. */
 enum { PATH, VALUE, EXPIRES, ABSENT, ROW, TABLE, RANGE, CANCEL, SINCE, FENCE, LAST_ID };
-enum { UNFINISHED = LAST_ID + 1, LINE, FINISHED, ABANDONS, COLUMNS, ROWS, INSERT, KEEP, FIELDS };
+enum { UNFINISHED = LAST_ID + 1, LINE, FINISHED, ABANDONS, COLUMNS, ROWS, INSERT, KEEP };
+enum { VALIDATES = KEEP + 1, FIELDS };
 static const char *const field_names[FIELDS] = {
-    "path",     "value",   "expires", "absent",  "row",        "table", "range",
-    "cancel",   "since",   "fence",   "last_id", "unfinished", "line",  "finished",
-    "abandons", "columns", "rows",    "insert",  "keep"};
+    "path",     "value",   "expires", "absent",  "row",        "table",    "range",
+    "cancel",   "since",   "fence",   "last_id", "unfinished", "line",     "finished",
+    "abandons", "columns", "rows",    "insert",  "keep",       "validates"};
 
 /* The table that holds the key of a write. Consecutive records usually go to the same table. */
 struct parent {
@@ -216,8 +221,15 @@ static int put_rows(lua_State *L)
     return 0;
 }
 
-static void import_run(lua_State *L, struct slice *write)
+/* `id` is that of the import's record. The keys of an import are distinct, so they need no lookup
+ * in a table that has no other rows. */
+static void import_run(lua_State *L, struct slice *write, int64_t id)
 {
+    struct mp_reader field = mp_reader_of(write[TABLE]);
+    struct slice table;
+    if (mp_read_string(&field, &table) && unfinished_lists(fsm_of(L), id, "empty", table))
+        write[INSERT].size = 0;
+
     lua_pushcfunction(L, put_rows);
     push_field(L, write[TABLE]);
     lua_pushlightuserdata(L, write);
@@ -339,10 +351,20 @@ static void add_record(lua_State *L, struct slice record)
     lua_pop(L, 1);
 }
 
-static void note_progress(lua_State *L, const struct slice *header)
+/* Returns the id of the record of the import that has this header. */
+static int64_t record_id(lua_State *L, const struct slice *header)
 {
-    const uint64_t id = (uint64_t)read_number(L, header[SINCE]) + fsm_of(L)->entry.fence_offset;
-    unfinished_advance(fsm_of(L), (int64_t)id, read_number(L, header[LINE]));
+    return (int64_t)((uint64_t)read_number(L, header[SINCE]) + fsm_of(L)->entry.fence_offset);
+}
+
+/* Another import has not compared its rows with those of this one, so it resumes the indexes. */
+static void switch_indexes(struct fsm *fsm, int64_t id, bool resumes)
+{
+    FOR_EACH_TABLE (table, &fsm->app->tables) {
+        if (table->needs_mark && unfinished_lists(fsm, id, "checked", table->name))
+            builds_suspend(fsm, table);
+    }
+    if (resumes) builds_resume(fsm);
 }
 
 static int import_lines(lua_State *L)
@@ -355,7 +377,8 @@ static int import_lines(lua_State *L)
     struct mp_reader reader = mp_reader_of(lines);
     struct parent parent = {0};
     uint64_t last_id = 0;
-    bool lists_records = false;
+    int64_t id = 0;
+    bool lists_records = false, resumes = false;
     uint32_t count = 0;
     check_form(L, mp_read_array(&reader, &count));
 
@@ -364,13 +387,16 @@ static int import_lines(lua_State *L)
         read_write(L, &reader, write);
         budget_charge(L, WRITE_STEPS);
         lists_records |= write[FENCE].size > 0;
+        resumes |= write[VALIDATES].size || write[FINISHED].size || write[UNFINISHED].size ||
+                   write[ABANDONS].size;
+        if (write[SINCE].size && fsm_of(L)->settings.level >= LEVEL_1_3) id = record_id(L, write);
 
         if (write[LAST_ID].size)
             last_id = pass_id(L, mp_reader_of(write[LAST_ID]));
         else if (write[UNFINISHED].size)
             add_record(L, write[UNFINISHED]);
         else if (write[LINE].size)
-            note_progress(L, write);
+            unfinished_advance(fsm_of(L), record_id(L, write), read_number(L, write[LINE]));
         else if (write[FINISHED].size)
             unfinished_remove(fsm_of(L), read_number(L, write[FINISHED]));
         else if (write[CANCEL].size)
@@ -378,13 +404,14 @@ static int import_lines(lua_State *L)
         else if (write[PATH].size)
             import_key(L, write, &parent);
         else if (write[ROWS].size)
-            import_run(L, write);
+            import_run(L, write, id);
         else if (!write[SINCE].size)
             import_rows(L, write);
     }
     check_form(L, mp_at_end(&reader));
 
     rows_check_imported(L);
+    switch_indexes(fsm_of(L), id, resumes);
     struct mp_map reply = mp_map_begin(call->reply);
     mp_put_u64(&reply, "index", fsm_of(L)->entry.index);
     mp_put_u64(&reply, "last_id", last_id);

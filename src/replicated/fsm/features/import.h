@@ -15,6 +15,8 @@ enum error_code fsm_import(struct fsm *fsm, struct slice body, uint64_t before,
 void unfinished_add(lua_State *L, int at);
 void unfinished_advance(struct fsm *fsm, int64_t id, int64_t line);
 void unfinished_remove(struct fsm *fsm, int64_t id);
+/* Returns true if a record has this SQL table in the set `field`. */
+bool unfinished_lists(const struct fsm *fsm, int64_t id, const char *field, struct slice table);
 /* Appends the list of the records, oldest first. PART_IMPORTS must exist. */
 void unfinished_write(const struct fsm *fsm, struct buffer *out);
 /* Fails with SCRIPT if an import is unfinished. */

@@ -9,6 +9,13 @@
  *   tables         the locked SQL tables, as a set
  *   keys           the locked parts of the state: true, or a map from keys to such values
  *
+ * From level 8 on, two further sets of SQL tables save a lookup for each row:
+ *
+ *   empty          those that the import has found empty. Any other write to one removes it
+ *   checked        the locked ones for which the import has ruled out duplicates. Their indexes are
+ *                  suspended (sql/builds.c) from its first rows until a write with `validates`, or
+ *                  until any import begins or ends
+ *
  * core/locks.c enforces the locks. Only `moonclave import` removes a record
  * (lua/moonclave/cli/import/unfinished.lua).
  */
@@ -22,6 +29,12 @@
 #define IMPORT_EXCESS_PERCENT 10 /* An import may be the way to shrink a full state. */
 
 /* ---- records ---- */
+
+static struct state_table *record_of(const struct fsm *fsm, int64_t id)
+{
+    const struct state_table *records = system_root_table(fsm, PART_IMPORTS);
+    return records ? state_get_table(records, state_key_integer(id)) : NULL;
+}
 
 void unfinished_add(lua_State *L, int at)
 {
@@ -40,10 +53,16 @@ void unfinished_add(lua_State *L, int at)
     fsm->excess_percent = IMPORT_EXCESS_PERCENT;
 }
 
+bool unfinished_lists(const struct fsm *fsm, int64_t id, const char *field, struct slice table)
+{
+    const struct state_table *record = record_of(fsm, id);
+    const struct state_table *set = record ? state_get_table(record, state_key_text(field)) : NULL;
+    return set && state_get(set, state_key_string(table)).type != STATE_NIL;
+}
+
 void unfinished_advance(struct fsm *fsm, int64_t id, int64_t line)
 {
-    struct state_table *records = system_root_table(fsm, PART_IMPORTS);
-    struct state_table *record = records ? state_get_table(records, state_key_integer(id)) : NULL;
+    struct state_table *record = record_of(fsm, id);
     if (!record) return;
     state_put(fsm->state, record, state_key_text("line"), state_integer(line));
     state_put(fsm->state, record, state_key_text("time_ms"),

@@ -13,6 +13,10 @@
  * reference has nothing to build, so it begins at VALIDATING, and deleting a parent needs the index
  * of its children.
  *
+ * An import that has ruled out duplicates itself *suspends* the named indexes of a table that it
+ * has locked (features/unfinished.c). They go back to BUILDING, and the files get a schema without
+ * them. Afterwards they are built in one pass, and the unique ones are validated.
+ *
  * The system root (core/system_root.c) maps the name of each rule that is not ready to the fields
  * of its struct build, as consecutive msgpack values.
  */
@@ -46,8 +50,9 @@ struct rule {
 
 struct build {
     uint64_t stage;
-    uint64_t touched;            /* the ctx.index of the deploy that added the rule */
-    uint64_t checked, rows_hash; /* unused, but part of the stored form */
+    uint64_t touched;   /* the ctx.index of the deploy that added the rule */
+    uint64_t suspended; /* 1 or 0 */
+    uint64_t rows_hash; /* unused, but part of the stored form */
     /* The bounds of the unchecked keys, without the table's name, which a deploy may change. They
      * are empty before the first batch. */
     struct slice low, high;
@@ -100,9 +105,9 @@ static struct build decode(struct slice bytes)
     struct mp_reader in = mp_reader_of(bytes);
     struct build build = {0};
     const bool is_whole = mp_read_u64(&in, &build.stage) && mp_read_u64(&in, &build.touched) &&
-                          mp_read_u64(&in, &build.checked) && mp_read_u64(&in, &build.rows_hash) &&
-                          mp_read_string(&in, &build.low) && mp_read_string(&in, &build.high) &&
-                          mp_read_string(&in, &build.offenders);
+                          mp_read_u64(&in, &build.suspended) &&
+                          mp_read_u64(&in, &build.rows_hash) && mp_read_string(&in, &build.low) &&
+                          mp_read_string(&in, &build.high) && mp_read_string(&in, &build.offenders);
     assert(is_whole);
     return build;
 }
@@ -125,7 +130,7 @@ static void put(struct state *state, struct state_table *builds, struct rule rul
     char name[NAME_LENGTH];
     mp_write_u64(&bytes, build->stage);
     mp_write_u64(&bytes, build->touched);
-    mp_write_u64(&bytes, build->checked);
+    mp_write_u64(&bytes, build->suspended);
     mp_write_u64(&bytes, build->rows_hash);
     mp_write_string(&bytes, build->low);
     mp_write_string(&bytes, build->high);
@@ -394,6 +399,75 @@ int builds_end_deploy(lua_State *L)
     return 0;
 }
 
+/* ---- imports ---- */
+
+static bool is_suspended(const struct fsm *fsm, const struct sql_table *table)
+{
+    return table->named_count > 0 &&
+           build_of(fsm, (struct rule){table, .index = table->named}).suspended;
+}
+
+/* Appends the schema that the files have, which lacks the suspended indexes. */
+static void write_file_schema(const struct fsm *fsm, struct buffer *out)
+{
+    struct mp_reader tables = mp_reader_of(fsm_schema(fsm));
+    struct mp_map all = mp_map_begin(out);
+    struct slice name, declared, key, value;
+    mp_read_map(&tables, &(uint32_t){});
+    while (mp_read_string(&tables, &name) && mp_skip(&tables, &declared)) {
+        const bool omits = is_suspended(fsm, rows_find_table(&fsm->app->tables, name));
+        struct mp_reader fields = mp_reader_of(declared);
+        mp_write_string(mp_put_pair(&all), name);
+        struct mp_map table = mp_map_begin(out);
+        mp_read_map(&fields, &(uint32_t){});
+        while (mp_read_string(&fields, &key) && mp_skip(&fields, &value)) {
+            if (omits && slice_is(key, "named_indexes")) continue;
+            mp_write_string(mp_put_pair(&table), key);
+            mp_write_raw(out, value);
+        }
+    }
+}
+
+static void set_suspended(struct fsm *fsm, const struct sql_table *table, bool suspends)
+{
+    buffer_clear(&fsm->scratch);
+    write_file_schema(fsm, &fsm->scratch);
+    overlay_end_schema(&fsm->rows->overlay, buffer_slice(&fsm->scratch));
+
+    if (!system_root_table(fsm, PART_BUILDS))
+        system_root_put(fsm, PART_BUILDS, state_of_table(state_build(true)));
+    for (uint32_t i = 0; i < table->named_count; i++) {
+        const struct rule rule = {table, .index = &table->named[i]};
+        const struct build resumed = {.stage =
+                                          needs_validation(rule) ? RULE_VALIDATING : RULE_READY};
+        if (suspends)
+            put(fsm->state, system_root_table(fsm, PART_BUILDS), rule,
+                &(struct build){RULE_BUILDING, .suspended = 1});
+        else
+            save(fsm, rule, &resumed);
+    }
+
+    buffer_clear(&fsm->scratch);
+    write_file_schema(fsm, &fsm->scratch);
+    change_write_schema(rows_begin_change(fsm, fsm->entry.index), buffer_slice(&fsm->scratch));
+}
+
+void builds_suspend(struct fsm *fsm, const struct sql_table *table)
+{
+    for (uint32_t i = 0; i < table->named_count; i++) {
+        const struct sql_index *index = &table->named[i];
+        if (index->was_unique || rows_index_stage(fsm, table, index) != RULE_READY) return;
+    }
+    if (table->named_count > 0) set_suspended(fsm, table, true);
+}
+
+void builds_resume(struct fsm *fsm)
+{
+    FOR_EACH_TABLE (table, &fsm->app->tables) {
+        if (is_suspended(fsm, table)) set_suspended(fsm, table, false);
+    }
+}
+
 /* ---- for the host ---- */
 
 static bool is_unproven(struct build build)
@@ -446,7 +520,7 @@ static int step(lua_State *L)
     struct rule rule;
     for (struct rule_cursor at = {0}; next_rule(fsm, &at, &rule);) {
         struct build build = build_of(fsm, rule);
-        if (build.stage != RULE_BUILDING) continue;
+        if (build.stage != RULE_BUILDING || build.suspended) continue;
         build.stage = needs_validation(rule) ? RULE_VALIDATING : RULE_READY;
         save(fsm, rule, &build);
     }
@@ -479,7 +553,7 @@ struct machine_builds builds_count(const struct fsm *fsm)
     struct machine_builds sum = {0};
     for (uint64_t i = 0; builds && i < state_count(builds); i++) {
         const struct build build = decode(state_get(builds, state_key_at(builds, i)).string);
-        sum.building += build.stage == RULE_BUILDING;
+        sum.building += build.stage == RULE_BUILDING && !build.suspended;
         sum.validating += build.stage == RULE_VALIDATING;
         sum.failed += build.stage == RULE_FAILED;
     }

@@ -45,6 +45,10 @@ enum error_code builds_step(void *context, const struct machine_entry *entry); /
 void builds_take_verdict(struct fsm *fsm, const struct machine_verdict *verdict);
 /* machine.next_unproven */
 bool builds_next_unproven(void *context, size_t *position, struct unproven_rule *found);
+/* These two end the transaction of an import. The first suspends the named indexes of a table,
+ * unless a deploy is still changing them. The second enforces all suspended indexes again. */
+void builds_suspend(struct fsm *fsm, const struct sql_table *table);
+void builds_resume(struct fsm *fsm);
 struct machine_builds builds_count(const struct fsm *fsm);
 
 /* ---- fills.c and fill_functions.c ---- */

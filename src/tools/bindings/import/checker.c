@@ -5,11 +5,14 @@
 #include "replicated/rows/keys.h"
 #include "tools/bindings/common/fields.h"
 #include "tools/bindings/import/key_set.h"
+#include "tools/bindings/import/sorter.h"
 
 #define CHECKER "moonclave.lines.checker"
 
 #define WRITE_BYTES 48 /* the most that a write has besides names of the schema and values */
 #define NAME_BYTES  2  /* the most that msgpack adds to a name */
+
+#define SORTED_BYTES 65536 /* `sorted` returns about this much at once. */
 
 struct checker {
     struct buffer tables; /* borrows from the string in the user value */
@@ -17,6 +20,7 @@ struct checker {
     bool shares_names;  /* The level lets one write have many rows. */
     size_t names_bytes; /* the most that a write has besides its values */
     struct buffer stored, key;
+    struct sorter sorter;
     struct mp_item values[ROWS_COLUMNS_MAX]; /* of the last valid row; they borrow from `stored` */
     uint32_t unfit;                          /* the column at fault in the last invalid row */
     struct error fault;                      /* has a code if that column's document is invalid */
@@ -36,6 +40,7 @@ struct cursor {
     struct checker *checker;
     const uint8_t *start;
     struct mp_reader rest;
+    int64_t number; /* of the last row that next_values has read */
 };
 
 /* `at` is the position of the first row. */
@@ -44,7 +49,7 @@ static struct cursor open_rows(lua_State *L, lua_Integer at)
     const struct slice rows = check_slice(L, 2);
     luaL_argcheck(L, at >= 1 && (size_t)at - 1 <= rows.size, 3, "out of range");
     return (struct cursor){L, luaL_checkudata(L, 1, CHECKER), rows.data,
-                           mp_reader_of(slice_from(rows, (size_t)at - 1))};
+                           .rest = mp_reader_of(slice_from(rows, (size_t)at - 1))};
 }
 
 /* Returns false at the end. */
@@ -284,6 +289,7 @@ static bool next_values(struct cursor *cursor)
     struct row row;
     if (!next_row(cursor, &row)) return false;
     luaL_argcheck(cursor->L, read_values(cursor->checker, &row), 2, "a row does not fit its table");
+    cursor->number = row.number;
     return true;
 }
 
@@ -304,12 +310,12 @@ static int keys(lua_State *L)
     return 1;
 }
 
-static int push_primary_key(lua_State *L, struct checker *checker)
+static struct slice primary_key(struct checker *checker)
 {
     key_begin(&checker->key, checker->table);
     for (uint32_t i = 0; i < checker->table->key_count; i++)
         key_append(&checker->key, checker->values[checker->table->key[i]]);
-    return push_slice(L, buffer_slice(&checker->key));
+    return buffer_slice(&checker->key);
 }
 
 static int push_unique_key(lua_State *L, struct checker *checker, const struct sql_index *index)
@@ -329,24 +335,66 @@ static int rule_keys(lua_State *L)
     struct cursor cursor = open_rows(L, 1);
     struct checker *checker = cursor.checker;
     const struct sql_table *table = checker->table;
-    luaL_argexpected(L, next_values(&cursor), 2, "a row");
+    lua_Integer count = 0;
+    lua_newtable(L);
 
-    lua_createtable(L, 1 + (int)table->named_count, 0);
-    push_primary_key(L, checker);
-    append_item(L);
-
-    for (uint32_t i = 0; i < table->named_count; i++) {
-        if (!table->named[i].unique) continue;
-        push_unique_key(L, checker, &table->named[i]);
-        append_item(L);
-    }
-
-    for (uint32_t i = 0; i < table->column_count; i++) {
-        if (table->columns[i].references.size == 0) continue;
-        push_key(L, checker->values[i]);
-        append_item(L);
+    while (next_values(&cursor)) {
+        lua_pushinteger(L, cursor.number);
+        lua_rawseti(L, -2, ++count);
+        push_slice(L, primary_key(checker));
+        lua_rawseti(L, -2, ++count);
+        for (uint32_t i = 0; i < table->named_count; i++) {
+            if (!table->named[i].unique) continue;
+            push_unique_key(L, checker, &table->named[i]);
+            lua_rawseti(L, -2, ++count);
+        }
+        for (uint32_t i = 0; i < table->column_count; i++) {
+            if (table->columns[i].references.size == 0) continue;
+            push_key(L, checker->values[i]);
+            lua_rawseti(L, -2, ++count);
+        }
     }
     return 1;
+}
+
+/* ---- sorting ---- */
+
+static int sort(lua_State *L)
+{
+    struct cursor cursor = open_rows(L, 1);
+    struct checker *checker = cursor.checker;
+    for (const uint8_t *at = cursor.rest.at; next_values(&cursor); at = cursor.rest.at)
+        sorter_add(&checker->sorter,
+                   slice_from(primary_key(checker), checker->table->name.size + 1),
+                   slice_of(at, (size_t)(cursor.rest.at - at)));
+    return 0;
+}
+
+static int sorted(lua_State *L)
+{
+    struct checker *checker = luaL_checkudata(L, 1, CHECKER);
+    int64_t position = luaL_checkinteger(L, 2);
+    struct buffer *rows = &checker->stored, *numbers = &checker->key;
+    buffer_clear(rows);
+    buffer_clear(numbers);
+
+    for (struct slice bytes;
+         rows->size < SORTED_BYTES && (bytes = sorter_next(&checker->sorter)).size > 0;) {
+        struct mp_reader row = mp_reader_of(bytes);
+        uint32_t count = 0;
+        int64_t number = 0;
+        mp_read_array(&row, &count);
+        mp_read_integer(&row, &number);
+        buffer_append(numbers, &number, sizeof number);
+        mp_write_array(rows, count);
+        mp_write_integer(rows, position++);
+        buffer_append_slice(rows, mp_rest(&row));
+    }
+
+    if (checker->sorter.failure != 0) return push_reason(L, strerror(checker->sorter.failure));
+    if (rows->size == 0) sorter_deinit(&checker->sorter);
+    push_slice(L, buffer_slice(rows));
+    return 1 + push_slice(L, buffer_slice(numbers));
 }
 
 /* ---- writes ---- */
@@ -489,15 +537,16 @@ static int free_checker(lua_State *L)
     buffer_deinit(&checker->tables);
     buffer_deinit(&checker->stored);
     buffer_deinit(&checker->key);
+    sorter_deinit(&checker->sorter);
     return 0;
 }
 
 void checker_define(lua_State *L)
 {
     static const luaL_Reg methods[] = {
-        {"check", check},       {"line", line}, {"scan", scan},           {"cut", cut},
-        {"split", split},       {"keys", keys}, {"rule_keys", rule_keys}, {"writes", writes},
-        {"__gc", free_checker}, {NULL, NULL}};
+        {"check", check}, {"line", line},     {"scan", scan},           {"cut", cut},
+        {"split", split}, {"keys", keys},     {"rule_keys", rule_keys}, {"writes", writes},
+        {"sort", sort},   {"sorted", sorted}, {"__gc", free_checker},   {NULL, NULL}};
     define_type(L, CHECKER, methods);
 }
 

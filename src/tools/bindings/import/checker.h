@@ -22,10 +22,16 @@
  *   checker:split(rows) -> list of rows, list of their numbers
  *   checker:keys(rows) -> list
  *       Returns the primary key of each row, as a table by column.
- *   checker:rule_keys(row) -> list
- *       Returns its primary key (replicated/rows/keys.h), then the bound of its values in each
- *       unique index, and then the value of each column that has a reference. An element is false
- *       if that rule does not apply to the row.
+ *   checker:rule_keys(rows) -> list
+ *       For each row, the list has its number, its primary key (replicated/rows/keys.h), the bound
+ *       of its values in each unique index, and the value of each column that has a reference. An
+ *       element is false if that rule does not apply to the row.
+ *   checker:sort(rows)
+ *       Keeps the rows in a temporary file (sorter.h).
+ *   checker:sorted(position) -> rows, numbers
+ *       Returns the next of those rows by primary key, or "" after the last. They are numbered from
+ *       `position` on, and `numbers` has their former numbers, packed as "i8". If the temporary
+ *       file has failed at any time, returns nil and the reason.
  *   checker:writes(rows, fields) -> bytes, count
  *       Returns the writes (replicated/fsm/features/import.c) for the cluster's level. `fields` is
  *       nil, or has further fields for each write.
