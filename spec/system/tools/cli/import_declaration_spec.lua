@@ -277,6 +277,12 @@ describe("moonclave import", function()
     says(1, "--escapes KEEP_OR_DECODE", import("a.csv", "a,b\n\\N,x\nx,y\n"))
     says(1, "the file has no header", import("a.csv", "Ann,5,1.5\nBob,6,2.5\n"))
     says(1, "No column holds both", import("a.jsonl", '{"a": 1}\n{"a": [1]}\n'))
+    says(1, "take the rows out", import("a.json", '{"people": [{"a": 1}]}'))
+    says(
+      1,
+      'n = "string"',
+      import("a.csv", "n,b\n9007199254740992,1\n9007199254740993,1\n1.5,1\n")
+    )
     local damaged = expect.exit(1, import("a.csv", "a,b\nÄnn,1\nB\xf6b,2\n"))
     assert.is_nil(damaged:find "fsm.sql", damaged)
     says(2, "add --table docs", import("docs.csv", "id\n1\n"))

@@ -6,6 +6,7 @@ local probes = require "moonclave.probe"
 local proposal = require "moonclave.cli.import.proposal"
 
 local TYPES = { "integer", "number", "boolean" }
+local KNOWN_MAX = 2000
 local FRACTIONS = { none = "[.,eE]", point = "[.eE]", comma = "[,eE]" }
 
 ---@class Reading
@@ -16,6 +17,8 @@ local FRACTIONS = { none = "[.,eE]", point = "[.eE]", comma = "[,eE]" }
 
 ---@class SurveyedColumn: ProposedColumn
 ---@field readings Reading[] the best first
+---@field known table<string, true> the forms of the first cells
+---@field known_count integer
 ---@field values? table<any, true> of a column that may be the key, while they are distinct
 ---@field position? integer among the keys of a JSON file
 ---@field count? integer the number of JSON rows with a value
@@ -48,7 +51,7 @@ end
 ---@param name string
 ---@return SurveyedColumn
 function M:add_column(name)
-  local column = { name = name, readings = {} }
+  local column = { name = name, readings = {}, known = {}, known_count = 0 }
   for _, type in ipairs(TYPES) do
     for mark, probe in pairs(type == "boolean" and { none = self.probes.none } or self.probes) do
       table.insert(column.readings, { type = type, mark = mark, probe = probe, kinds = {} })
@@ -77,6 +80,21 @@ local function kind_of(reading, text)
   return not (is_code or is_fraction) and kind or nil
 end
 
+--- Returns true if an earlier cell was like this one. A float holds any 15 digits, so in such a
+--- number only the form and a leading zero can matter.
+---@param column SurveyedColumn
+---@param text string
+---@return boolean
+local function is_known(column, text)
+  local is_short_number = #text <= 15 and text:find "^%-?%d+[.,]?%d*$"
+  local form = is_short_number and text:sub(1, 2) .. text:sub(3):gsub("%d", "0") or text
+  if column.known[form] then return true end
+  if column.known_count < KNOWN_MAX then
+    column.known[form], column.known_count = true, column.known_count + 1
+  end
+  return false
+end
+
 --- Notes a cell that is not empty.
 ---@param column SurveyedColumn
 ---@param text string
@@ -88,6 +106,7 @@ function M.add_text(column, text)
   end
 
   local readings = column.readings
+  if not readings[1] or is_known(column, text) then return end
   for i = #readings, 1, -1 do
     local reading = readings[i]
     local kind, why = kind_of(reading, text)

@@ -190,6 +190,10 @@ local function survey_json(options, sink)
   end)
   if not survey.columns[1] then sink.reject(nil, "it has no rows to import") end
 
+  if rows == 1 and not survey.columns[2] and survey.columns[1].type == "list" then
+    sink.reject(nil, "it has one object with an array: take the rows out with `jq .NAME`")
+  end
+
   -- A string stays a string, unless all are times.
   local proposed = names.propose(texts)
   for _, column in ipairs(survey.columns) do
