@@ -54,7 +54,7 @@ static void check_value(const struct sql_column *column, struct slice value)
 {
     const struct mp_limits limits = {VALUE_DEPTH_MAX, UINT64_MAX, SIZE_MAX, NULL};
     assert(mp_check(value, &limits, NULL) == ERROR_OK);
-    if (column->json.size > 0) return;
+    if (column->json.size > 0 || (column->optional && slice_is(value, "\xc0"))) return;
 
     struct mp_reader reader = mp_reader_of(value);
     struct mp_item item;

@@ -5,28 +5,37 @@
  *
  *   new(schema, options, learn, is_array) -> reader
  *       Takes a schema (replicated/rows/schema.h) with one table, and the command's options. For a
- *       row with new keys, it calls learn(keys, number). That returns a table that maps all keys so
- *       far to the positions of their columns, or to false, and the name of a column that gets 1,
- * 2, ..., if any. If the schema is empty, each row is only the text of its object, as a msgpack
- * string. reader:read(text) -> rows, fault Takes the next piece of the text, or nil after the last.
- * Returns the rows that have ended, in the form that formats.lua describes. `fault` is nil, or
- * describes the row after them as { number, why }. reader:problems() -> list    See
- * cell_push_problems in cells/cells.h. reader:absent() -> names, uneven Returns the columns that a
- * row has lacked so far, and one of them that another row has had. reader:time_columns() -> names
+ *       row with new keys, it calls learn(keys, number). That returns a list with the position of
+ *       each key's column, or 0, and the name of a column that gets 1, 2, ..., if any.
+ *       If the schema is empty, each row is only the text of its object, as a msgpack string.
+ *   reader:read(text) -> rows, fault
+ *       Takes the next piece of the text, or nil after the last. Returns the rows that have ended,
+ *       in the form that formats.lua describes. `fault` is nil, or describes the row after them as
+ *       { number, why }.
+ *   reader:problems() -> list    See cell_push_problems in cells/cells.h.
+ *   reader:absent() -> names, uneven
+ *       Returns the columns that a row has lacked so far, and one of them that another row has had.
+ *   reader:time_columns() -> names
  */
 #include "tools/bindings/cells/values.h"
 #include "tools/bindings/common/fields.h"
 #include "tools/bindings/modules.h"
+#include "base/text.h"
 #include "replicated/codecs/json.h"
 #include "replicated/codecs/json_tokens.h"
 
 #include <stdlib.h>
 
-#define READER       "moonclave.jsonrows.reader"
-#define NEW_KEYS_MAX 1000 /* that `learn` gets at once */
+#define READER        "moonclave.jsonrows.reader"
+#define NEW_KEYS_MAX  1000 /* that `learn` gets at once */
+#define KEY_BYTES_MAX 1000 /* Only so much of a key counts. */
 
-enum { SCHEMA = 1, STYLE, LEARN, COLUMNS, USER_VALUES = COLUMNS };
-enum { AT_COLUMNS = 3, AT_NEW_KEYS }; /* the stack while a piece is read */
+enum { SCHEMA = 1, STYLE, LEARN, USER_VALUES = LEARN };
+
+struct key {
+    size_t start, size; /* in the reader's `key_texts` */
+    lua_Integer column; /* counted from 1; 0: none, or not learnt yet */
+};
 
 /* The progress of a search for the end of a value. */
 struct scan {
@@ -39,6 +48,9 @@ struct reader {
     const struct sql_table *table;
     const struct cell_style *style;
     lua_State *lua;
+    struct buffer keys, key_texts;
+    size_t learnt_count;
+    size_t next_key;   /* Most rows have their keys in the same order. */
     uint32_t numbered; /* the position of that column, or one that the table lacks */
     int64_t row_count;
 
@@ -108,18 +120,37 @@ static bool find_end(struct scan *scan, struct slice text)
 
 /* ---- one row ---- */
 
+static size_t count_keys(const struct reader *reader)
+{
+    return reader->keys.size / sizeof(struct key);
+}
+
+static struct slice text_of(const struct reader *reader, const struct key *key)
+{
+    return slice_of(reader->key_texts.data + key->start, key->size);
+}
+
+/* Returns the column of a key, as in struct key. Adds the key if it is new. */
+static lua_Integer find_column(struct reader *reader, struct slice text)
+{
+    const struct key *keys = (const void *)reader->keys.data;
+    const size_t count = count_keys(reader);
+    if (count - reader->learnt_count == NEW_KEYS_MAX) return 0;
+    for (size_t tries = 0; tries < count; tries++) {
+        if (reader->next_key == count) reader->next_key = 0;
+        const struct key *key = &keys[reader->next_key++];
+        if (slice_equal(text_of(reader, key), text)) return key->column;
+    }
+    buffer_append(&reader->keys, &(struct key){reader->key_texts.size, text.size, 0}, sizeof *keys);
+    buffer_append_slice(&reader->key_texts, text);
+    return 0;
+}
+
 static bool begin_value(struct reader *reader, struct slice key)
 {
-    lua_State *L = reader->lua;
-    push_slice(L, key);
-    const int type = lua_rawget(L, AT_COLUMNS);
-    reader->current = type == LUA_TNUMBER ? &reader->values[lua_tointeger(L, -1) - 1] : NULL;
-    lua_pop(L, 1);
-    if (type == LUA_TNIL && lua_rawlen(L, AT_NEW_KEYS) < NEW_KEYS_MAX) {
-        push_slice(L, key);
-        append_item(L);
-    }
-
+    if (key.size > KEY_BYTES_MAX) key.size = utf8_prefix_size(key, KEY_BYTES_MAX);
+    const lua_Integer column = find_column(reader, key);
+    reader->current = column > 0 ? &reader->values[column - 1] : NULL;
     if (reader->current == NULL) return true;
     if (reader->current->is_given) {
         cell_reject(&reader->error, key, "is a key that the row has twice");
@@ -132,16 +163,22 @@ static bool begin_value(struct reader *reader, struct slice key)
 static void learn_keys(struct reader *reader)
 {
     lua_State *L = reader->lua;
+    struct key *keys = (void *)reader->keys.data;
     lua_getiuservalue(L, 1, LEARN);
-    lua_insert(L, AT_NEW_KEYS);
+    lua_newtable(L);
+    for (size_t i = reader->learnt_count; i < count_keys(reader); i++, append_item(L))
+        push_slice(L, text_of(reader, &keys[i]));
     lua_pushinteger(L, reader->number);
     lua_call(L, 2, 2);
+
     reader->numbered =
         lua_toboolean(L, -1) ? rows_find_column(reader->table, check_slice(L, -1)) : UINT32_MAX;
-    lua_pop(L, 1);
-    lua_copy(L, -1, AT_COLUMNS);
-    lua_setiuservalue(L, 1, COLUMNS);
-    lua_newtable(L);
+    for (lua_Integer i = 1; reader->learnt_count < count_keys(reader); i++) {
+        lua_geti(L, -2, i);
+        keys[reader->learnt_count++].column = luaL_checkinteger(L, -1);
+        lua_pop(L, 1);
+    }
+    lua_pop(L, 2);
 }
 
 /* Returns the text of the value that begins at a token. */
@@ -266,7 +303,7 @@ static bool read_row(struct reader *reader, struct slice text)
         mp_write_string(&reader->rows, text);
         return true;
     }
-    while (parse_row(reader, text) && lua_rawlen(reader->lua, AT_NEW_KEYS) > 0)
+    while (parse_row(reader, text) && reader->learnt_count < count_keys(reader))
         learn_keys(reader);
     if (has_failed(reader)) return false;
 
@@ -347,9 +384,6 @@ static int read_piece(lua_State *L)
     const bool is_last = lua_isnoneornil(L, 2);
     if (!is_last) buffer_append_slice(&reader->pending, check_slice(L, 2));
     reader->lua = L;
-    lua_settop(L, 2);
-    lua_getiuservalue(L, 1, COLUMNS);
-    lua_newtable(L);
 
     struct slice rest = buffer_slice(&reader->pending);
     buffer_clear(&reader->rows);
@@ -376,12 +410,11 @@ static int new_reader(lua_State *L)
     reader->numbered = UINT32_MAX;
     reader->state = is_array ? BEFORE_ARRAY : LINES;
     buffer_reserve(&reader->pending, 1);
+    buffer_reserve(&reader->key_texts, 1);
     rows_parse_schema(push_encoded(L, 1), &reader->tables);
     lua_setiuservalue(L, -2, SCHEMA);
     lua_pushvalue(L, 3);
     lua_setiuservalue(L, -2, LEARN);
-    lua_newtable(L);
-    lua_setiuservalue(L, -2, COLUMNS);
     reader->table = rows_table_at(&reader->tables, 0);
     reader->style = cell_push_style(L, 2, reader->table);
     lua_setiuservalue(L, -2, STYLE);
@@ -392,6 +425,8 @@ static int free_reader(lua_State *L)
 {
     struct reader *reader = luaL_checkudata(L, 1, READER);
     buffer_deinit(&reader->tables);
+    buffer_deinit(&reader->keys);
+    buffer_deinit(&reader->key_texts);
     buffer_deinit(&reader->pending);
     buffer_deinit(&reader->strings);
     buffer_deinit(&reader->rows);

@@ -162,13 +162,17 @@ end
 --- Returns the value of --ignore-columns that leaves out the cells at these positions.
 ---@param cells string[]
 ---@param positions integer[]
+---@param rivals table<integer, integer> the cells whose names would also leave out another one
 ---@return string
-local function ignoring(cells, positions)
+local function ignoring(cells, positions, rivals)
   local words, first = {}, nil
   for i, position in ipairs(positions) do
     if #positions <= NAMES_LISTED then
       local is_word = cells[position]:find "^[%a_][%w_]*$" and #cells[position] < 64
-      table.insert(words, is_word and cells[position]:lower() or position)
+      table.insert(
+        words,
+        is_word and not rivals[position] and cells[position]:lower() or position
+      )
     elseif positions[i + 1] == position + 1 then
       first = first or position
     else
@@ -186,11 +190,12 @@ local function assign_fields(header, options, problems)
   local cells, ignored = header.cells, find_ignored(header.cells, options)
   local columns = collections.pluck(header.declared.columns, "name")
   local found, rivals = names.match(cells, columns, ignored)
-  local unknown, positions, damaged = {}, {}, nil
+  local unknown, positions, collisions, damaged = {}, {}, 0, nil
   header.fields = {}
   for i, cell in ipairs(cells) do
     header.fields[i] = found[i] or cell == "" and not ignored[i] and ""
-    if rivals[i] then
+    if rivals[i] and collisions < NAMES_LISTED then
+      collisions = collisions + 1
       local why = "the columns %d and %d are both named %s: leave one out, as in %s"
       local flags = "--ignore-columns " .. i
       why = why:format(math.min(i, rivals[i]), math.max(i, rivals[i]), found[rivals[i]], flags)
@@ -209,7 +214,12 @@ local function assign_fields(header, options, problems)
     problems:add_cells { { number = header.line, why = why, flags = "--encoding NAME" } }
   end
   if unknown[1] then
-    problems:add_unknown(header.line, unknown, header.declared, ignoring(cells, positions))
+    problems:add_unknown(
+      header.line,
+      unknown,
+      header.declared,
+      ignoring(cells, positions, rivals)
+    )
   end
 end
 

@@ -19,7 +19,6 @@ local IGNORING_BYTES_MAX = 2000 -- A longer value of --ignore-columns is not pro
 ---@field texts string[] the keys, each in only one case
 ---@field positions table<string, integer> in `texts`, by a key in lower case
 ---@field found table<integer, string> the columns of the texts
----@field columns table<string, integer|false> as for moonclave.jsonrows
 ---@field numbered string? the primary key, if the first row lacks it
 ---@field unknown { number: integer?, [integer]: string } with the first row that has such a key
 local Keys = {}
@@ -63,11 +62,12 @@ function Keys:match(first, number)
   end
 end
 
---- Adds the new keys of a row.
+--- Adds the new keys of a row, and returns the position of the column for each, or 0.
 ---@param keys string[]
 ---@param number integer
+---@return integer[]
 function Keys:learn(keys, number)
-  local first, places = #self.texts + 1, {}
+  local first, places, columns = #self.texts + 1, {}, {}
   for _, key in ipairs(keys) do
     if not self.positions[key:lower()] then
       table.insert(self.texts, key)
@@ -78,9 +78,10 @@ function Keys:learn(keys, number)
   for i, column in ipairs(self.declared.columns) do
     places[column.name] = i
   end
-  for _, key in ipairs(keys) do
-    self.columns[key] = places[self.found[self.positions[key:lower()]]] or false
+  for i, key in ipairs(keys) do
+    columns[i] = places[self.found[self.positions[key:lower()]]] or 0
   end
+  return columns
 end
 
 --- Adds the unknown keys to the problems.
@@ -111,7 +112,7 @@ return function(_, schema, options, sink)
   local reader, wrapper, absent_count
   local keys =
     setmetatable({ declared = schema[name], options = options, problems = problems }, Keys)
-  keys.texts, keys.positions, keys.found, keys.columns, keys.unknown = {}, {}, {}, {}, {}
+  keys.texts, keys.positions, keys.found, keys.unknown = {}, {}, {}, {}
 
   local function finish(fault)
     keys:report(wrapper)
@@ -121,14 +122,14 @@ return function(_, schema, options, sink)
   end
 
   local function learn(new_keys, number)
-    keys:learn(new_keys, number)
+    local columns = keys:learn(new_keys, number)
     if #keys.texts >= KEYS_MAX then
       finish {
         number = number,
         why = ("the file has %d or more different keys"):format(KEYS_MAX),
       }
     end
-    return keys.columns, keys.numbered
+    return columns, keys.numbered
   end
 
   local sample = formats.each_piece(sink.display, options, function(piece)

@@ -644,6 +644,7 @@ describe("the rows of a CSV file", function()
     assert.is_true(#why < 500)
     assert.matches("add %-%-ignore%-columns 3%-30000$", why)
     assert.equal("Ann", read(text, { ignore_columns = "3-30000" })[1].name)
+    assert.is_true(#select(2, read("name" .. (",id"):rep(3000))) < 3000)
     assert_rejected(
       "2: column name: it takes 19000000 bytes",
       "id,name\n1," .. ("x"):rep(19000000)

@@ -14,7 +14,12 @@ local SCHEMA = {
 }
 
 local function read(text, piece_bytes)
-  local function learn() return { id = 1, text = 2, other = false } end
+  local function learn(keys)
+    for i, key in ipairs(keys) do
+      keys[i] = ({ id = 1, text = 2 })[key] or 0
+    end
+    return keys
+  end
   local reader, pieces = jsonrows.new(SCHEMA, {}, learn, text:find "^%s*%["), {}
   for at = 1, #text + piece_bytes, piece_bytes do
     local rows, fault = reader:read(at <= #text and text:sub(at, at + piece_bytes - 1) or nil)

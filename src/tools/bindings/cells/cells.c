@@ -327,6 +327,7 @@ struct slice cell_trim(struct slice text)
 {
     while (text.size > 0) {
         const uint8_t *end = text.data + text.size;
+        if ((int8_t)end[-1] > ' ' && (int8_t)text.data[0] > ' ') break; /* as in most cells */
         if (is_space(end[-1]))
             text.size--;
         else if (text.size >= 2 && memcmp(end - 2, NO_BREAK_SPACE, 2) == 0)
@@ -361,7 +362,7 @@ static enum error_code read_integer_or_time(const struct cell_style *style,
 /* R, spreadsheets and databases write these for a missing value. */
 static bool is_null_word(struct slice text)
 {
-    return !begins_with_digit(text) &&
+    return text.size <= 4 && !begins_with_digit(text) &&
            (slice_is_word(text, "NA") || slice_is_word(text, "N/A") ||
             slice_is_word(text, "#N/A") || slice_is_word(text, "NULL") || slice_is(text, "\\N"));
 }
@@ -381,9 +382,9 @@ static enum error_code read_trimmed(const struct cell_style *style, const struct
     if (!utf8_valid(text)) return reject_encoding(style, text, error);
 
     if (column->json.size > 0) return read_document(style, column, text, out, error);
-    if (strcmp(type, "boolean") == 0) return read_boolean(text, out, error);
+    if (strcmp(type, "integer") == 0) return read_integer_or_time(style, column, text, out, error);
     if (strcmp(type, "number") == 0) return cell_read_number(style, text, out, error);
-    return read_integer_or_time(style, column, text, out, error);
+    return read_boolean(text, out, error);
 }
 
 enum error_code cell_read(const struct cell_style *style, const struct sql_column *column,

@@ -229,6 +229,9 @@ static bool check_is_no_header(struct csv_reader *reader)
 {
     const struct sql_table *table = reader->layout.table;
     if (reader->imported_count < 2 || reader->layout.style.is_verbatim) return true;
+    if (begins_with_digit(text_of(reader, &reader->cells[0])) &&
+        !begins_with_digit(reader->layout.header[0]))
+        return true;
     for (uint32_t i = 0; i < table->column_count; i++) {
         if (reader->sources[i] >= 0 && !has_name(reader, i)) return true;
     }
