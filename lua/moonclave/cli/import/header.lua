@@ -231,7 +231,7 @@ end
 local function find_absent(header, options, problems)
   local declared, is_given = header.declared, {}
   for _, name in ipairs(header.fields) do
-    is_given[name] = true
+    if name then is_given[name] = true end
   end
   local key = numbering.column_of(declared, options.table)
   if key and not is_given[key] then

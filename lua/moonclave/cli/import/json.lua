@@ -91,7 +91,8 @@ function Keys:report(wrapper)
   if not unknown[1] then return end
   if unknown[1] == wrapper then
     local why = "%s has no column %s: if that array has the rows, take it out with `jq .%s`"
-    return self.problems:add(unknown.number, why:format(self.options.table, wrapper, wrapper))
+    self.problems:add(unknown.number, why:format(self.options.table, wrapper, wrapper))
+    return
   end
   for i, key in ipairs(unknown) do
     words[i] = key:gsub("[,%c]", " ")
@@ -143,7 +144,8 @@ return function(_, schema, options, sink)
 
     local rows, fault = reader:read(piece)
     if keys.unknown[1] or not problems:is_empty() or reader:problems()[1] then
-      return (fault or not piece) and finish(fault)
+      if fault or not piece then finish(fault) end
+      return
     end
 
     local absent, uneven = reader:absent()

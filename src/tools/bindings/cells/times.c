@@ -155,7 +155,7 @@ static bool parse(struct slice text, struct written_time *time)
 
 bool cell_begins_with_date(struct slice text)
 {
-    struct written_time time;
+    struct written_time time = {0};
     return take_date(&text, &time);
 }
 
