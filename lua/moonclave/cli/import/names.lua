@@ -127,6 +127,7 @@ function M.match(texts, declared, ignored)
       end
     end
   end
+  assign(function(text) return is_declared[text] end)
   assign(function(text) return is_declared[text:lower()] end)
   assign(function(text, i) return utf8.len(text) and is_declared[proposed[i]] end)
   assign(function(text) return by_key[M.key(text)] end)

@@ -23,6 +23,8 @@ describe("the names of an imported file", function()
       { "2019", "x2019" },
       { "Цена 1", "column_10" },
       { "oid", "o_id" },
+      { "Id", "id_2" },
+      { "id", "id" },
       { "Année", "annee" },
       { "note", "note" },
       { "note", "note_2" },
