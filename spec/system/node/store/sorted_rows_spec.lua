@@ -91,6 +91,28 @@ describe("the writer of the SQL tables", function()
     assert.is_true(size_after { table.concat(changes) } < size_after(changes))
   end)
 
+  it("inserts groups of new rows with the same result as single rows", function()
+    math.randomseed(1)
+    local old, changes = {}, {}
+    for i = 1, 6000 do
+      local name, number = i % 3 == 0 and "named" or "numbered", i
+      if i % 700 == 0 then number = i - 3 end -- This key is in the batch twice.
+      local id, kind =
+        name == "named" and "key " .. number or number, math.random(2) == 1 and ADD or PUT
+      changes[i] = channel.pack { kind, name, 2, i, id, "new " .. i }
+      if i % 1300 < 2 then old[#old + 1] = channel.pack { PUT, name, 1, i, id, "old" } end
+    end
+    local small = { table.concat(old) }
+    for first = 1, #changes, 500 do
+      small[#small + 1] = table.concat(changes, "", first, first + 499)
+    end
+    local singly, grouped = write(small), write { small[1], table.concat(changes) }
+    for _, name in ipairs { "numbered", "named" } do
+      local sql = "SELECT _index, _number, id, text FROM " .. name .. " ORDER BY id"
+      assert.same(query(singly, sql), query(grouped, sql))
+    end
+  end)
+
   for seed = 1, 2 do
     it("gives sorted rows the same results, with the seed " .. seed, function()
       local changes = random_changes(seed)

@@ -5,6 +5,9 @@
 
 #include <stdlib.h>
 
+/* Groups are tried only among this many rows, and pause for as many once a key was not new. */
+constexpr size_t BULK_ROWS = 1024;
+
 struct deferred_row {
     struct slice key; /* Its data is null until all keys are in their buffer, which may move. */
     struct row_change change;
@@ -45,6 +48,23 @@ static bool replaces(const struct deferred_row *later, const struct deferred_row
     return later->change.kind == ROWS_PUT && slice_equal(later->key, row->key);
 }
 
+/* Inserts the next rows as a group, which is faster, and sets *is_done if all of them were new.
+ * Otherwise they must still be put one by one, which gives the same rows as without this. */
+static int try_group(struct sql_connection *writer, const struct deferred_row *rows, bool *is_done)
+{
+    const struct row_change *group[SQL_GROUP_ROWS];
+    const struct slice table = rows[0].change.table;
+    *is_done = false;
+    if (!slice_equal(table, rows[SQL_GROUP_ROWS - 1].change.table)) return SQLITE_OK;
+
+    for (size_t i = 0; i < SQL_GROUP_ROWS; i++)
+        group[i] = &rows[i].change;
+    const int result = sql_add_group(writer, group);
+    *is_done = result == SQLITE_OK && sqlite3_changes64(writer->db) == SQL_GROUP_ROWS;
+    if (*is_done) sql_statistics_note(&writer->statistics, table, SQL_GROUP_ROWS);
+    return result;
+}
+
 int sql_put_deferred(struct sql_connection *writer, struct sql_deferred *deferred)
 {
     struct deferred_row *rows = (void *)deferred->rows.data;
@@ -59,7 +79,15 @@ int sql_put_deferred(struct sql_connection *writer, struct sql_deferred *deferre
     if (!is_sorted) qsort(rows, count, sizeof *rows, compare_rows);
 
     int result = SQLITE_OK;
+    size_t next_group = count < BULK_ROWS ? count : 0;
     for (size_t i = 0; i < count && result == SQLITE_OK; i++) {
+        if (i >= next_group && i + SQL_GROUP_ROWS <= count) {
+            bool is_done;
+            result = try_group(writer, &rows[i], &is_done);
+            next_group = i + (is_done ? SQL_GROUP_ROWS : BULK_ROWS);
+            if (is_done) i += SQL_GROUP_ROWS - 1;
+            if (is_done || result != SQLITE_OK) continue;
+        }
         if (i + 1 < count && replaces(&rows[i + 1], &rows[i])) continue;
         result = sql_put_row(writer, &rows[i].change);
         sql_statistics_note(&writer->statistics, rows[i].change.table,

@@ -26,4 +26,9 @@ bool sql_defer_row(struct sql_connection *writer, struct sql_deferred *deferred,
 /* Writes the deferred rows, and forgets them. Returns SQLite's result code. */
 int sql_put_deferred(struct sql_connection *writer, struct sql_deferred *deferred);
 
+/* ---- put.c ---- */
+constexpr size_t SQL_GROUP_ROWS = 32;
+/* Inserts those of SQL_GROUP_ROWS rows of one table whose keys are new, in one statement. */
+int sql_add_group(struct sql_connection *writer, const struct row_change *const *rows);
+
 #endif

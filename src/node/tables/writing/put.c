@@ -11,7 +11,7 @@
  *
  * In all statements, the parameters are numbered like the values of a row.
  */
-#include "node/tables/internal.h"
+#include "node/tables/writing/order.h"
 
 #include <assert.h>
 
@@ -19,7 +19,7 @@
 #define UPDATES_MAX     37 /* statements that are kept for a table; a prime, to spread the sets */
 
 /* The shapes of the prepared statements. UPDATE is the first of UPDATES_MAX. */
-enum statement { ADD, UPSERT, COMPARE, UPDATE };
+enum statement { ADD, ADD_GROUP, UPSERT, COMPARE, UPDATE };
 
 enum role { PLAIN, INDEXED, KEY };
 
@@ -92,17 +92,23 @@ static void append_assignments(struct buffer *sql, const struct layout *layout, 
     }
 }
 
-static void write_insert(struct buffer *sql, const struct layout *layout, bool updates)
+static void write_insert(struct buffer *sql, const struct layout *layout, enum statement which)
 {
     const struct sql_table *table = layout->table;
-    buffer_append_format(sql, "INSERT INTO " NAME " (_index, _number", SLICE_PRINTF(table->name));
+    /* A statement that cannot abort needs no journal of its own, even if it has several rows. */
+    buffer_append_format(sql, "INSERT %s INTO " NAME " (_index, _number",
+                         which == UPSERT ? "" : "OR IGNORE", SLICE_PRINTF(table->name));
     for (uint32_t i = 0; i < table->column_count; i++)
         buffer_append_format(sql, ", " NAME, SLICE_PRINTF(table->columns[i].name));
-    buffer_append_text(sql, ") VALUES (?, ?");
-    for (uint32_t i = 0; i < table->column_count; i++)
-        buffer_append_text(sql, ", ?");
-    buffer_append_format(sql, ") ON CONFLICT DO %s", updates ? "UPDATE" : "NOTHING");
-    if (!updates) return;
+    for (size_t row = 0; row < (which == ADD_GROUP ? SQL_GROUP_ROWS : 1); row++) {
+        buffer_append_text(sql, row == 0 ? ") VALUES (?, ?" : "), (?, ?");
+        for (uint32_t i = 0; i < table->column_count; i++)
+            buffer_append_text(sql, ", ?");
+    }
+    buffer_append_byte(sql, ')');
+
+    if (which != UPSERT) return;
+    buffer_append_text(sql, " ON CONFLICT DO UPDATE");
     append_assignments(sql, layout, 0);
     append_where_equal(sql, layout, INDEXED);
 }
@@ -140,7 +146,8 @@ static int prepare(struct sql_connection *writer, struct sql_prepared *kept, enu
     const struct layout layout = layout_of(table);
     switch (which) {
     case ADD:
-    case UPSERT: write_insert(&sql, &layout, which == UPSERT); break;
+    case ADD_GROUP:
+    case UPSERT: write_insert(&sql, &layout, which); break;
     case COMPARE: write_compare(&sql, &layout); break;
     case UPDATE: write_update(&sql, &layout, changed); break;
     }
@@ -171,6 +178,22 @@ static int run(struct sql_connection *writer, enum statement which, const struct
     if (result != SQLITE_OK) return result;
     if (sqlite3_step(kept->statement) == SQLITE_ROW)
         *changed = (uint64_t)sqlite3_column_int64(kept->statement, 0);
+    return sqlite3_reset(kept->statement);
+}
+
+int sql_add_group(struct sql_connection *writer, const struct row_change *const *rows)
+{
+    struct sql_prepared *kept = sql_find_prepared(writer, rows[0]->table, ADD_GROUP);
+    int result = kept->statement != NULL ? SQLITE_OK : prepare(writer, kept, ADD_GROUP, 0);
+    int parameter = 0;
+    for (size_t row = 0; row < SQL_GROUP_ROWS && result == SQLITE_OK; row++) {
+        struct mp_reader values = mp_reader_of(rows[row]->values);
+        struct mp_item value;
+        for (size_t i = 0; result == SQLITE_OK && mp_read(&values, &value); i++)
+            result = sql_bind_value(kept->statement, ++parameter, &value, kept->converted.data[i]);
+    }
+    if (result != SQLITE_OK) return result;
+    sqlite3_step(kept->statement);
     return sqlite3_reset(kept->statement);
 }
 
