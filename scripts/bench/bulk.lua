@@ -3,7 +3,7 @@
 --
 -- The table has `--rows` rows of six columns and 150 bytes. Its "rules" are a unique index on
 -- e-mail addresses, which arrive in random order, and a reference. Each program has three nodes,
--- and Postgres is one server, except in `imports`. The first run builds release 1.1.0 from git with
+-- and Postgres is one server, except for CSV. The first run builds release 1.2.0 from git with
 -- `RELEASE=1`, unless `--against` names another program.
 --
 -- The sections are:
@@ -13,6 +13,9 @@
 --               three are medians of `--rounds` rounds
 --   growth      imports of CSV with `--rows` rows and with ten times as many, in key order and with
 --               random keys
+--   targets     four imports that have a target: CSV beside `COPY`; CSV with the rules, once, and
+--               records of the state, beside the earlier program; and once, CSV with random keys
+--               and five times `--rows` rows, beside this program with a tenth of those rows
 --   plain       an import into the table without rules. Then, on the same rows: an export, a
 --               declared SELECT by key, a Lua query of 20 rows, and a deploy that adds the rules,
 --               until they are ready
@@ -48,8 +51,8 @@ local usage = require "scripts.bench.support.usage"
 
 local options = kit.options {
   { "rows", 500000, "the number of rows or records" },
-  { "rounds", 5, "how often reads, range deletes and the section imports are measured" },
-  baseline.option "1.1.0",
+  { "rounds", 5, "how often reads, range deletes and imports are measured" },
+  baseline.option "1.2.0",
   { "without", "", "postgres: do not measure it" },
 }
 local VISIT_INTERVAL_MS = 20
@@ -218,15 +221,19 @@ local function measure_import(name, count, setup)
       flags = name == "this" and kit.split(options.flags) or {},
       random_keys = setup.random_keys,
       extension = setup.extension,
+      rules = setup.rules,
+      in_state = setup.in_state,
     })
   c.name, c.title, c.visits = name, name, 0
   c.prepare()
   local result = measure(c, "import")
-  c.verify_count()
+  if setup.in_state then c.export() end
+  c[setup.in_state and "verify_export" or "verify_count"]()
+  if setup.rules then c.verify_rules() end
   return result
 end
 
--- The earlier program reads only the lines of an export. Postgres always gets CSV.
+-- Postgres always gets CSV.
 local IMPORTS = {
   { title = "JSON lines in key order", beside = "other" },
   { title = "JSON lines with random keys", beside = "other", random_keys = true },
@@ -236,8 +243,14 @@ local IMPORTS = {
   { title = "a SQLite database", extension = "db", rounds = 1 },
 }
 
-local function imports()
-  for _, case in ipairs(IMPORTS) do
+local TARGETS = {
+  { title = "CSV", beside = "postgres", extension = "csv" },
+  { title = "CSV with rules", beside = "other", extension = "csv", rules = true, rounds = 1 },
+  { title = "records of the state", beside = "other", in_state = true },
+}
+
+local function imports(cases)
+  for _, case in ipairs(cases or IMPORTS) do
     local subjects = { { name = "this" } }
     if case.beside and case.beside ~= options.without then
       subjects[2] = { name = case.beside }
@@ -245,6 +258,15 @@ local function imports()
     local function body(subject) return measure_import(subject.name, COUNT, case) end
     add_rows(case.title, kit.alternate(subjects, body, case.rounds))
   end
+end
+
+local function targets()
+  imports(TARGETS)
+  local setup, count = { extension = "csv", random_keys = true }, COUNT // 2
+  add_rows("random keys, beside a tenth of the rows", {
+    this = { measure_import("this", 10 * count, setup) },
+    other = { measure_import("this", count, setup) },
+  })
 end
 
 local function growth()
@@ -416,6 +438,7 @@ end
 local sections = {
   { "imports", imports },
   { "growth", growth },
+  { "targets", targets },
   { "plain", plain },
   { "rules", rules },
   { "state", state },
