@@ -47,9 +47,10 @@ function M.live(client, call, timeout)
 end
 
 -- A cursor has an origin and a row's position. The origin is the cluster's id and its epoch, which
--- changes with each restore.
-local function cursor_of(origin, index, number)
-  return ("%s-%.0f-%.0f"):format(origin, index, number)
+-- changes with each restore. A feed with deletions adds the index at which the reading has begun,
+-- for as long as its rows are not newer than that.
+local function cursor_of(origin, index, number, checked)
+  return ("%s-%.0f-%.0f" .. (checked and "-%.0f" or "")):format(origin, index, number, checked)
 end
 
 local function is_after(row, at)
@@ -59,7 +60,7 @@ end
 
 ---Returns the iterator of client:feed.
 function M.feed(client, name, arguments, cursor, timeout)
-  local origin, index, number = cursor:match "(%x+%-%d+)%-(%d+)%-(%d+)"
+  local origin, index, number, begun = cursor:match "(%x+%-%d+)%-(%d+)%-(%d+)%-?(%d*)"
   local at, rows, taken, tag = {}, {}, 0, nil -- `at` has the arguments of the next request
   for field, value in pairs(arguments) do
     at[field] = value
@@ -68,7 +69,8 @@ function M.feed(client, name, arguments, cursor, timeout)
   at.epoch = -1 -- `fetch` compares the epoch itself, together with the cluster's id.
   -- No row up to this index was waiting, so rows that have expired up to there were not missed. It
   -- is sent only when needed, because readers with equal arguments share one query.
-  local checked
+  local checked = tonumber(begun)
+  at.checked = checked
 
   local function reject_query()
     raise(
@@ -131,8 +133,9 @@ function M.feed(client, name, arguments, cursor, timeout)
     local row = rows[taken + 1]
     if not is_after(row, at) then reject_query() end
     taken, tag, at.index, at.number = taken + 1, nil, row._index, row._number
-    row._epoch, row._index, row._number = nil, nil, nil
-    return row, cursor_of(origin, at.index, at.number)
+    checked = row._checked and row._checked >= at.index and row._checked or nil
+    at.checked, row._checked, row._epoch, row._index, row._number = checked, nil, nil, nil, nil
+    return row, cursor_of(origin, at.index, at.number, checked)
   end
 end
 

@@ -66,7 +66,7 @@ local OPTIONS = {
   },
   cursor = {
     "the cursor of a feed",
-    function(value) return is_text(value) and value:find "^%x+%-%d+%-%d+%-%d+$" end,
+    function(value) return is_text(value) and value:find "^%x+%-%d+%-%d+%-%d+%-?%d*%f[%D]$" end,
   },
   grace = SECONDS_OR_ZERO,
   lease = SECONDS,
@@ -296,7 +296,8 @@ end
 ---    for row, cursor in client:feed("changes", {}, { cursor = saved }) do ... end
 ---
 ---Outages are retried. Other errors are raised, such as "cursor_invalid" after a restore, and
----"cursor_expired" if keep_ms has deleted unread rows.
+---"cursor_expired" if unread rows or deletions have expired. If the feed reports deletions, those
+---have `_deleted = true`, and only the columns of the key.
 ---@param name string
 ---@param arguments? table
 ---@param options? { cursor?: string, timeout?: number } cursor: that of the last row that was

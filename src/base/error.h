@@ -85,8 +85,8 @@
     /** The token's role is too low, or the request came from a web page whose origin is not allowed
      * by `api.cors` or `--http-origins`. */ \
     X(FORBIDDEN,            32, "forbidden",            403, DEFINITE, "this needs another role") \
-    /** `keep_ms` has deleted rows after the cursor of a [feed](clients.md). */ \
-    X(CURSOR_EXPIRED,       33, "cursor_expired",       409, DEFINITE, "keep_ms has deleted rows after this cursor: read the feed from its start to get the remaining rows")
+    /** Rows or deletions after the cursor of a [feed](clients.md) have expired. */ \
+    X(CURSOR_EXPIRED,       33, "cursor_expired",       409, DEFINITE, "rows or deletions after this cursor are no longer kept: discard any copy of the rows, and read the feed from its start")
 
 /* The errors within a node, between nodes, and of the command line: name, number, code, the error
  * that a client sees instead, and the default message. */

@@ -10,6 +10,7 @@ local null = require "moonclave.channel".null
 local object = require "moonclave.fsmcore".object
 local plural = require "moonclave.base.format".plural
 local printer = require "moonclave.base.printer"
+local without_tombstones = require "moonclave.sandbox.schema".without_tombstones
 
 local M = {}
 
@@ -21,7 +22,7 @@ M.TABLE_COLUMNS = { "table", "key", "columns", "indexes" }
 -- Returns a record with M.TABLE_COLUMNS for each table of a schema (src/replicated/rows/schema.h).
 function M.describe(schema)
   local list = {}
-  for name, declared in pairs(schema) do
+  for name, declared in pairs(without_tombstones(schema)) do
     local columns, indexes = {}, {}
     for i, one in ipairs(declared.columns) do
       columns[i] = one.name .. " " .. (one.json or one.type) .. (one.optional and "?" or "")

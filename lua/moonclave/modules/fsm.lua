@@ -704,8 +704,15 @@ end
 
 -- ---- fsm.feed ----
 
-local FEED_OPTIONS =
-  { table = "string", columns = "string", where = "string", check = "function" }
+local FEED_OPTIONS = {
+  table = "string",
+  columns = "string",
+  where = "string",
+  check = "function",
+  deletions = "boolean",
+  keep_deletions_ms = "number",
+}
+local DELETIONS_LEVEL, KEEP_DELETIONS_MS = 8, 7 * 86400000
 -- The cursor is checked in LIMIT, which is evaluated even if no row matches
 -- (node/tables/expired.h).
 local FEED_SELECT = 'SELECT _epoch() AS _epoch, _index, _number, %s FROM "%s" '
@@ -730,10 +737,15 @@ local function check_feed(name, feed)
   for option, value in pairs(feed) do
     if type(value) ~= FEED_OPTIONS[option] then
       error(
-        "fsm.feed: the options are the strings table, columns and where, and the function check",
+        "fsm.feed: the options are the strings table, columns and where, the function check, "
+          .. "the boolean deletions, and the number keep_deletions_ms",
         3
       )
     end
+  end
+  local keep_ms = feed.keep_deletions_ms
+  if keep_ms and not (feed.deletions and keep_ms >= 1 and keep_ms % 1 == 0) then
+    error("fsm.feed: keep_deletions_ms is a whole number from 1, and needs deletions = true", 3)
   end
 end
 
@@ -763,8 +775,27 @@ local function with_cursor(name, record, cursor)
   return { type = "record", fields = fields }
 end
 
--- Returns the declaration of a feed with the cursor in its arguments and in its rows.
-local function feed_declaration(name, declared)
+-- Lets the fields of a feed's rows describe a deletion too, which has only the columns of `key`.
+local function admit_deletions(fields, key)
+  local is_required = copy(FEED_ROW)
+  for _, column in pairs(key) do
+    is_required[column] = true
+  end
+  for name, field in pairs(fields) do
+    local long = type(field) ~= "table" and { type = field }
+      or type(field.type) == "string" and copy(field)
+      or { type = "record", fields = field }
+    if not is_required[name] and type(long.type) == "string" then
+      long.type, long.default = long.type:gsub("%??$", "?", 1), nil
+      fields[name] = long
+    end
+  end
+  fields._checked, fields._deleted = "integer", "boolean"
+end
+
+-- Returns the declaration of a feed with the cursor in its arguments and in its rows. `key` is
+-- that of its table if it reports deletions.
+local function feed_declaration(name, declared, key)
   if type(declared) ~= "table" then return declared end
   local entry, result = copy(declared), declared.result
   entry.arguments = with_cursor(name, declared.arguments or {}, FEED_ARGUMENTS)
@@ -773,12 +804,22 @@ local function feed_declaration(name, declared)
   if type(row) == "table" and (row.type == "record" or type(row.type) ~= "string") then
     entry.result = copy(result)
     entry.result.items = with_cursor(name, row, FEED_ROW)
+    if type(key) == "table" then admit_deletions(entry.result.items.fields, key) end
   end
   return entry
 end
 
 -- Adds the SELECT and the index of a feed to the app, and its cursor to its declaration.
-local function add_feed(app, name, feed)
+local function add_feed(app, name, feed, level)
+  if feed.deletions and level < DELETIONS_LEVEL then
+    fail(
+      "the feed %s: deletions = true needs level %d, but the cluster runs level %d: upgrade all "
+        .. "nodes, and run `moonclave upgrade finalize`",
+      name,
+      DELETIONS_LEVEL,
+      level
+    )
+  end
   local declared = app.sql and app.sql.tables and app.sql.tables[feed.table]
   if not declared then fail("the feed %s: fsm.sql has no table %s", name, feed.table) end
   app.sql.tables[feed.table] = with_feed_index(declared)
@@ -786,15 +827,22 @@ local function add_feed(app, name, feed)
   for column in pairs(declared.columns or {}) do
     columns[#columns + 1] = ('"%s"'):format(column)
   end
-  app.declare[name] = feed_declaration(name, app.declare[name] or {})
+  app.declare[name] =
+    feed_declaration(name, app.declare[name] or {}, feed.deletions and declared.key)
   app.sql.queries = app.sql.queries or {}
   if app.sql.queries[name] then fail("%s is both a feed and a SELECT: rename one", name) end
-  local sql = FEED_SELECT:format(
-    feed.columns ~= "*" and feed.columns or table.concat(columns, ", "),
-    feed.table,
-    feed.where or "1",
-    feed.table
-  )
+
+  local list = feed.columns ~= "*" and feed.columns or table.concat(columns, ", ")
+  local where = feed.where or "1"
+  if feed.deletions then -- sandbox/feeds.lua makes its SELECT.
+    local keep_ms = feed.keep_deletions_ms or KEEP_DELETIONS_MS
+    local parts = { table = feed.table, columns = list, where = where, keep_ms = keep_ms }
+    app.sql.queries[name] = { feed = parts, check = feed.check }
+    return
+  end
+  -- The comment is for cli/check/silent_feeds.lua.
+  local sql = FEED_SELECT:format(list, feed.table, where, feed.table)
+    .. (feed.deletions == false and " /* without deletions */" or "")
   app.sql.queries[name] = feed.check and { sql = sql, check = feed.check } or sql
 end
 
@@ -999,7 +1047,7 @@ return function(app)
     end
 
     for name, options in pairs(feeds) do
-      add_feed(app, name, options)
+      add_feed(app, name, options, level)
     end
 
     host.ctx, host.prepare, host.read_only = ctx, prepare, read_only

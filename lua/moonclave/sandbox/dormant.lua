@@ -179,7 +179,7 @@ local function prepare_rollback(old, declared)
 end
 
 local function stored_schema(change)
-  local old, stored = change.old, change.declared
+  local old, stored = schema.without_tombstones(change.old), change.declared
   local listed = change.dropped_names and " " .. change.dropped_names .. " "
   local function keeps(was_dormant, table_name, column)
     if not was_dormant then return change.keep_data end

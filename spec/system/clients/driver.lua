@@ -122,6 +122,12 @@ function verbs.feed()
   end
 end
 
+function verbs.changes()
+  for row, cursor in client:feed(name, args, options) do
+    say("change", { row, cursor })
+  end
+end
+
 function verbs.lock()
   function options.on_lost(err) say("lost", err.code) end
   local lock = must(client:lock(name, options))

@@ -63,6 +63,9 @@ const verbs = {
       say("row", [row.n, cursor, "_index" in row || "_number" in row || "_epoch" in row]);
     }
   },
+  async changes() {
+    for await (const { row, cursor } of client.feed(name, args, options)) say("change", [row, cursor]);
+  },
   async lock() {
     const lock = await client.lock(name, { ...options, onLost: error => say("lost", error.code) });
     say("token", lock.token);

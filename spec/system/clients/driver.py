@@ -138,6 +138,9 @@ try:
     elif verb == "feed":
         for row, cursor in client.feed(name, args, **options):
             say("row", [row["n"], cursor, "_index" in row or "_number" in row or "_epoch" in row])
+    elif verb == "changes":
+        for row, cursor in client.feed(name, args, **options):
+            say("change", [row, cursor])
     elif verb == "lock":
         lock = client.lock(name, on_lost=lambda error: say("lost", error.code), **options)
         say("token", lock.token)

@@ -168,7 +168,8 @@ export interface Client {
     onError?: (error: MoonclaveError) => void): () => void;
   /**
    * Yields each row of a feed after `cursor` once and in order, and then waits for new rows, also through outages.
-   * Fails with "cursor_invalid" after a restore, and with "cursor_expired" if unread rows have expired.
+   * Fails with "cursor_invalid" after a restore, and with "cursor_expired" if unread rows or deletions have expired.
+   * If the feed reports deletions, those have `_deleted: true`, and only the columns of the key.
    */
   feed<Row = any>(name: string, args?: object,
     options?: { cursor?: string | null; signal?: AbortSignal }): AsyncGenerator<{ row: Row; cursor: string }, void>;

@@ -4,7 +4,8 @@
  * deletes the rows, and the feed's SELECT (lua/moonclave/modules/fsm.lua) reads it together with
  * them. Rows that the app has replaced or deleted do not count.
  *
- * That SELECT also compares the cursor's epoch with the cluster's, in order to notice a restore.
+ * A feed with deletions reads the position of its tombstones (replicated/fsm/sql/deletions.c).
+ * The SELECT also compares the cursor's epoch with the cluster's, in order to notice a restore.
  *
  * All functions return a result code of SQLite.
  */

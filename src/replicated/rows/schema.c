@@ -151,6 +151,10 @@ static void add_table(struct buffer *tables, struct slice name, struct slice dec
     if (mp_get_string(declared, "tokenizer", &item))
         table.tokenizer = slice_is(item, "unaccented") ? TOKENIZER_UNACCENTED : TOKENIZER_SYMBOLS;
     (void)mp_get_u64(declared, "keep_ms", &table.keep_ms);
+    if (mp_map_get(declared, "deletions", &item)) {
+        (void)mp_get_string(item, "table", &table.deletions_of);
+        table.copied = elements_of(item, "columns");
+    }
 
     table.column_count = mp_get_array(declared, "columns", &list);
     assert(table.column_count <= ROWS_COLUMNS_MAX);

@@ -91,7 +91,7 @@ export async function open(_, signal) {
   restore();
   const app = await ask("/v1/app").catch(error => show($("selected"), h("span.bad", {}, error.message)));
   if (!app || signal.aborted) return;
-  const tables = Object.keys(app.sql?.tables ?? {});
+  const tables = Object.keys(app.sql?.tables ?? {}).filter(name => !app.sql.tables[name].deletions);
   show($("declared"), tables.length === 0 && h("small", {}, "The app declares no SQL tables."),
     tables.map(name => h("button", { type: "button", "data-table": name }, name)));
   $("declared").onclick = event => {

@@ -3,14 +3,18 @@
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local dormant = require "moonclave.cli.deploy.dormant"
+local duration = require "moonclave.base.format".duration
 local fail = require "moonclave.base.errors".fail
 local progress = require "moonclave.node.monitor.purge"
 local require_app = require "moonclave.cli.cluster".require_app
+local sorted_keys = require "moonclave.base.printer".sorted_keys
 
 local RESPONSE_S, POLL_S = 2.0, 0.1
 
 local DORMANT_NOTE = "Dormant data remains, and the app cannot delete it: %s. "
   .. "Run `moonclave dormant --drop`, and purge again."
+local FEED_NOTE = "The feed %s keeps the columns %s of each deleted row of %s for %s. "
+  .. "Purge again after that time."
 local NOT_REACHED = [[
 Older backups, archives and exports, the nodes' log output, and the folders of former members may
 still have the deleted data. See `moonclave help data/erase-personal-data-gdpr`.]]
@@ -144,10 +148,19 @@ earlier are not changed. See `moonclave help data/erase-personal-data-gdpr`.
     lines[#lines + 1] = NOT_REACHED
     local notes = { (NOT_REACHED:gsub("\n", " ")) }
     local remains = dormant.line(cluster:ask_leader("status").dormant)
-    if remains then
-      notes[2] = DORMANT_NOTE:format(remains)
-      lines[#lines + 1] = notes[2]
+    if remains then notes[2] = DORMANT_NOTE:format(remains) end
+    local tables = (cluster:ask_leader("app").sql or {}).tables or {}
+    for _, name in ipairs(sorted_keys(tables)) do
+      local kept = tables[name].deletions
+      notes[#notes + 1] = kept
+        and FEED_NOTE:format(
+          kept.feed,
+          table.concat(kept.columns, ", "),
+          kept.table,
+          duration(tables[name].keep_ms / 1000)
+        )
     end
+    table.move(notes, 2, #notes, #lines + 1, lines)
 
     local report = { index = index, complete = complete, nodes = nodes, notes = notes }
     return report, table.concat(lines, "\n"), complete and 0 or 1

@@ -129,10 +129,10 @@ function M.references(tables)
   return list
 end
 
----Returns a stored schema without its dormant tables and columns, and whether it had any.
+---Returns a stored schema without tombstones and dormant data, and whether it had dormant data.
 function M.declared(tables)
   local declared, had_any = {}, false
-  for name, stored in pairs(tables) do
+  for name, stored in pairs(schema.without_tombstones(tables)) do
     local columns, named = {}, {}
     for _, column in ipairs(stored.columns) do
       columns[#columns + 1] = not schema.is_dormant_column(column.name) and column or nil

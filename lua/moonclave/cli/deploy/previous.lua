@@ -57,7 +57,7 @@ end
 -- `text` is as in dormant.list, and `effect` says what the app finds without that data. `running`
 -- is the response of the RPC method `app`.
 local function needs_of(machine, running, dormant)
-  local needs, declared = {}, rows.schema(machine)
+  local needs, declared = {}, schema.without_tombstones(rows.schema(machine))
   local stored = schema.with_names_of((running.sql or {}).tables or {}, declared)
   local function add(text, effect, is_stored)
     needs[#needs + 1] = { text = text, effect = effect, is_stored = is_stored }

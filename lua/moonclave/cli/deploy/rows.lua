@@ -159,7 +159,9 @@ end
 --   incomplete               true if the comparison has stopped at ROWS_MAX or BYTES_MAX
 function M.between(written, cache, old, new, back)
   local list, tables = {}, M.schema(new)
-  for _, name in ipairs(next(written) and printer.sorted_keys(tables) or {}) do
+  for _, name in
+    ipairs(next(written) and printer.sorted_keys(schema.without_tombstones(tables)) or {})
+  do
     local job = {
       declared = tables[name],
       old = side_of(old, tables, name),

@@ -166,9 +166,12 @@ end
 -- of the rows is rejected.
 local function check_declarations(old, new)
   check_tables(old, new)
-  for _, name in ipairs(collections.keys(old)) do
+  local all = collections.merge(collections.merge({}, old), new)
+  for _, name in ipairs(collections.keys(all)) do
     if not collections.equal(old[name], new[name]) then
-      reject_tables { ("it declares the table %s differently"):format(name) }
+      local deletions = all[name].deletions
+      local what = deletions and "the deletions of the feed " .. deletions.feed
+      reject_tables { ("it declares %s differently"):format(what or "the table " .. name) }
     end
   end
 end

@@ -445,12 +445,14 @@ end
 
 -- A feed needs the position of the last expired row (src/node/tables/expired.h), which may be lost.
 -- Rows expire in order, so the position just before the oldest remaining row is never too low.
-local function mark_expired(job, name)
+-- A lost row or tombstone is a deletion that no feed reports, so for tombstones all cursors expire.
+local function mark_expired(job, name, has_tombstones)
   local new <close>, oldest = assert(databases.open(job.path)), nil
   new:rows(name, function(row)
     local column = oldest and row._index == oldest._index and "_number" or "_index"
     if not oldest or row[column] < oldest[column] then oldest = row end
   end)
+  if has_tombstones then oldest = nil end
   local index = oldest and oldest._index or job.index + job.replica:epoch()
   local number = oldest and oldest._number - 1 or math.maxinteger
   add_change(job, row_formats.expired_change(name, index, number))
@@ -580,7 +582,9 @@ function M.build(plan, scratch)
   local schema, tables = schema_of(job), {}
   for i, name in ipairs(printer.sorted_keys(schema)) do
     tables[i] = finish_table(job, name, schema[name])
-    if schema[name].keep_ms or job.has_expired[name] then mark_expired(job, name) end
+    if schema[name].keep_ms or job.has_expired[name] then
+      mark_expired(job, name, schema[name].deletions)
+    end
   end
   flush(job)
 

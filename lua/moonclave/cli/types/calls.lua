@@ -17,6 +17,8 @@ local M = {}
 local ANY = { type = "any", optional = true }
 -- fsm.feed adds these arguments to its SELECT, and the client libraries supply them.
 local CURSOR = { epoch = true, index = true, number = true, checked = true, limit = true }
+-- The libraries remove these fields from a feed's rows.
+local POSITION = { _epoch = true, _index = true, _number = true, _checked = true }
 
 local function fail(message) errors.fail("script", "%s", message) end
 
@@ -47,7 +49,7 @@ local function feed_of(query)
     if not (query.args.fields or {})[name] then return nil end
   end
   local args = arguments_of(without(query.args, CURSOR))
-  return { name = query.name, args = args, row = query.result.items or ANY }
+  return { name = query.name, args = args, row = without(query.result.items or ANY, POSITION) }
 end
 
 -- Returns a list of { name, params, query, body, result }, with the parts that each route declares.

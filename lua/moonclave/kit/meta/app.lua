@@ -33,8 +33,19 @@ function fsm.use(name, module, options) end
 ---rows after the reader's position, or all that match an index, and does so again after writes. If
 ---the table is large and busy, write the events of interest to a separate table with `keep_ms`, and
 ---follow that instead.
+---
+---With `deletions = true`, the feed also delivers each row that is deleted or that leaves `where`,
+---with `_deleted` set to true and only the columns of the key. `columns` must include the key. The
+---table cannot have `keep_ms`, and `where` cannot use other tables, documents or the clock. Each
+---`put` and `delete` then reads the rows that it replaces, and a backfill delivers its rows again.
+---A deploy that only adds a column, or changes `columns`, delivers no row again.
+---
+---The feed keeps the key and the former values of the columns in `where` for `keep_deletions_ms`,
+---by default 7 days. Cursors expire when an unread deletion is older than that, after a deploy that
+---switches deletions on or changes `where`, and after a single delete of more than 10,000 rows or
+---32 MiB, such as that of an import which empties a large table. The option is unstable.
 ---@param name string The name of the query.
----@param options { table: string, columns?: string, where?: string, check?: function }
+---@param options { table: string, columns?: string, where?: string, check?: function, deletions?: boolean, keep_deletions_ms?: integer }
 ---  `table` names the SQL table. `check` [decides who may read](sql.md#checking-the-caller).
 ---  `columns` is an SQL list of the columns to return, by default all. `where` is an SQL condition,
 ---  which may use `:user` and the arguments in `fsm.declare[name]`.

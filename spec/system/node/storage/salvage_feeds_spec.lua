@@ -11,6 +11,7 @@ local function rows(keep_ms)
 end
 fsm.sql = { tables = { brief = rows(1), former = rows(%s), lasting = rows() } }
 for name in pairs(fsm.sql.tables) do fsm.feed(name, { table = name }) end
+fsm.feed("copy", { table = "lasting", deletions = true })
 function fsm.commands.put(_, row, ctx)
   for _, name in ipairs { "former", "brief", "lasting" } do ctx.sql.put(name, row) end
   return ctx.index
@@ -61,6 +62,8 @@ describe("a feed of salvaged SQL tables", function()
     assert.matches('"n":1', after("former", 0))
     assert.equal("[]", after("former", second, 1))
     assert.matches('"n":1', after("lasting", first))
+    assert.matches("cursor_expired", after("copy", second, 3)) -- A lost row has no tombstone.
+    assert.matches('"n":1', after("copy", 0))
     assert.equal("[]", after("brief", put(), 2))
   end)
 end)

@@ -201,6 +201,30 @@ describe("a finding that predicts a wrong result", function()
     end
   )
 
+  cluster.it(
+    "stops each deploy whose feed says nothing of a delete, but no rollback",
+    function()
+      local code = [[fsm.sql.tables.t = { columns = { id = "integer" }, key = { "id" } }
+      fsm.feed("news", { table = "t", %s })
+      function fsm.commands.forget(_, _, ctx) ctx.sql.delete("t", { id = 1 }) end]]
+      local _ <close> = start(code:format "deletions = false")
+      local address = "--addr=" .. c:address "n1"
+      deploy(0, code:format "", "--force")
+      local _, report = cluster.moonclave("upgrade", "check", address)
+      has(report, "the next deploy would stop: fsm.lua:", "the readers of the feed `news`")
+      has(deploy(1, code:format "where = nil"), "`deletions = true`", "[deletions]")
+      c:stop "n1"
+      c:start()
+      local backup = c.folder .. "/backup"
+      expect.exit(0, cluster.moonclave("backup", backup, address))
+      local substitute = "--app=" .. write(code:format "deletions = true")
+      has(tool(1, "restore", backup, substitute), "the deletions of the feed news")
+      tool(0, "restore", backup)
+      assert.not_matches("deleted_", deploy(0, code:format "deletions = true"))
+      expect.exit(0, cluster.moonclave("rollback", "--yes", address))
+    end
+  )
+
   cluster.it("stops a deploy that removes an action which a workflow still calls", function()
     local flows = 'local flows = fsm.use("flows", require "moonclave.workflows") '
     local function with_actions(fields)

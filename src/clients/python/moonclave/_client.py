@@ -98,7 +98,8 @@ class Client:
     ) -> Updates[tuple[dict[str, Any], str]]:
         """Yields (row, cursor) for each row after `cursor`, until none has come for `timeout`.
 
-        Raises "cursor_invalid" after a restore, and "cursor_expired" if unread rows have expired.
+        Raises "cursor_invalid" after a restore, and "cursor_expired" if unread rows or deletions
+        have expired. If the feed reports deletions, those have a true "_deleted", and only the key.
         """
         return Feed(self._transport, name, dict(args or {}), timeout, cursor or "0-0-0-0")
 

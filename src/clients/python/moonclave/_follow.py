@@ -60,16 +60,21 @@ class Updates(Iterator[Item], AsyncIterator[Item]):
 
 
 class Feed(Updates[tuple[dict[str, Any], str]]):
-    """A cursor has the cluster's id, its epoch (new after a restore), and a row's position."""
+    """A cursor has the cluster's id, its epoch (new after a restore), and a row's position.
+
+    A feed with deletions adds the index at which the reading has begun, for as long as its rows are
+    not newer than that.
+    """
 
     def __init__(self, transport: Transport, name: str, args: Any, timeout: float, cursor: str):
         super().__init__(transport, name, args, timeout)
-        if not re.fullmatch(r"[0-9a-f]+-\d+-\d+-\d+", cursor):
+        parts = re.fullmatch(r"([0-9a-f]+-\d+-\d+-\d+)(?:-(\d+))?", cursor)
+        if not parts:
             raise ValueError(f"{cursor!r} is not the cursor of a feed")
-        self._cursor, self._limit = cursor, PAGE_ROWS
+        self._cursor, self._limit = parts[1], PAGE_ROWS
         # No row up to this index was waiting, so rows that have expired up to there were not
         # missed. It is sent only when needed, because readers with equal arguments share one query.
-        self._checked = self._sent_checked = 0
+        self._checked = self._sent_checked = int(parts[2] or 0)
 
     def _poll(self, left: Callable[[], float]) -> None:
         previous, *position = self._cursor.rsplit("-", 2)
@@ -110,7 +115,10 @@ class Feed(Updates[tuple[dict[str, Any], str]]):
             row.pop("_epoch", None)
             index, number = row.pop("_index"), row.pop("_number")
             self._cursor = f"{origin}-{index}-{number}"
-            self._received.append({"result": (row, self._cursor)})
+            begun = row.pop("_checked", 0)
+            self._checked = self._sent_checked = begun if begun >= index else 0
+            cursor = f"{self._cursor}-{begun}" if self._checked else self._cursor
+            self._received.append({"result": (row, cursor)})
         if rows:
             self._limit = min(self._limit * 2, PAGE_ROWS)
         else:

@@ -246,6 +246,7 @@ static void note_old_row(lua_State *L, const struct exec *exec, struct slice row
 static void note_old_rows(lua_State *L, struct exec *exec, const struct row_change *change)
 {
     const struct sql_table *table = rows_find_table(&fsm_of(L)->app->tables, change->table);
+    if (table->deletions_of.size > 0) return; /* Tombstones differ from those of a preview. */
     change_bounds(table, change, &exec->low, &exec->high);
     if (change->kind == ROWS_PUT) {
         note_old_row(L, exec, rows_read_key(L, table, buffer_slice(&exec->low)));

@@ -18,7 +18,8 @@
  * One bad row must not keep a correction from the others. So the pass of a computed column first
  * skips the rows that fail, and then returns to the first of them.
  *
- * A batch keeps the `_index` and `_number` of each row, on which keep_ms and feeds depend.
+ * A batch keeps the `_index` and `_number` of each row, on which keep_ms and feeds depend. But
+ * if a feed reports the table's deletions, its readers keep copies, so the row counts as written.
  *
  * The system root (core/system_root.c) maps "TABLE.COLUMN" to the fields of a struct pass, as
  * consecutive msgpack values. A filled column that is not listed has a value in every row, and only
@@ -196,10 +197,22 @@ static void fill_row(lua_State *L, struct batch *batch, int function)
         key_set(&batch->gap, buffer_slice(&batch->low));
     if (fill_is_same(L, column_of(batch->fill), value, stored)) return;
 
+    if (table->has_deletions) {
+        struct mp_item values[ROWS_COLUMNS_MAX];
+        row_values(table, row, values);
+        values[batch->fill.column] = value;
+        deletions_note_row(L, table, row, values);
+    }
+
     struct buffer *out = rows_begin_change(fsm, fsm->entry.index);
     const size_t start = out->size;
     change_begin_row(out, ROWS_PUT, table->name, table->column_count);
-    buffer_append_slice(out, before);
+    struct mp_reader kept = mp_reader_of(before);
+    if (table->has_deletions && mp_skip(&kept, NULL) && mp_skip(&kept, NULL)) {
+        rows_write_position(fsm, out);
+        fsm->rows->puts++;
+    }
+    buffer_append_slice(out, mp_rest(&kept));
     rows_write_value(L, out, start, column_of(batch->fill), value);
     buffer_append_slice(out, mp_rest(&reader));
     if (out->size - start > ROW_BYTES_MAX) {

@@ -54,6 +54,16 @@ void rows_require_index(lua_State *L, const struct sql_table *table, const struc
 void rows_defer_for_index(lua_State *L, const struct sql_table *table,
                           const struct sql_index *index);
 
+/* ---- deletions.c: the first two are for a table with has_deletions ---- */
+/* Notes that a row is about to get these `values`, or to be deleted if they are null. It reads no
+ * rows. With `values`, it needs the name of the table as argument 1. */
+void deletions_note_row(lua_State *L, const struct sql_table *table, struct slice row,
+                        const struct mp_item *values);
+/* Notes the rows that the last change deletes, which begins at `start`. Returns its new offset. */
+size_t deletions_note_delete(lua_State *L, const struct sql_table *table, size_t start);
+/* Lets the cursors of a feed expire if a deploy has begun or changed its reports of deletions. */
+void deletions_follow_schema(struct fsm *fsm, const struct buffer *old_tables);
+
 /* ---- documents.c: these raise errors ---- */
 /* Checks the documents among `fields`, which rows_read_columns has accepted, and replaces their
  * `values` by texts that the Lua stack keeps. It needs the name of the table as argument 1. */
@@ -121,18 +131,24 @@ void rows_check_range_column(lua_State *L, struct slice column, struct mp_item n
  * to `start`, because a script may catch the error. */
 void rows_write_value(lua_State *L, struct buffer *out, size_t start,
                       const struct sql_column *column, struct mp_item value);
+/* Appends the `_index` and `_number` of the next row, and returns that number. The caller counts
+ * the row in fsm->rows->puts. */
+uint64_t rows_write_position(const struct fsm *fsm, struct buffer *out);
 /* Adds a ROWS_PUT or ROWS_ADD to the open transaction. The values must not point into the changes.
  * It sets their filled and dormant columns. `old` is the replaced row if the caller has read it, or
  * empty. `is_set` says which columns the write names. It may be null for a new row. */
 void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
                 struct mp_item *values, struct slice old, const bool *is_set);
-/* Works like rows_write for a whole row. It reads the old row if the table has dormant columns. */
+/* Works like rows_write for a whole row. It reads the old row if the write needs that. */
 void rows_write_whole(lua_State *L, struct sql_table *table, enum rows_change kind,
                       struct mp_item *values, const bool *is_set);
 
 /* ---- rules.c: these need no argument 1, and their reads overwrite the last read's row ---- */
-/* Sets has_rules and is_parent in the tables of a schema. */
+/* Sets has_rules, is_parent and has_deletions in the tables of a schema. */
 void rows_note_rules(struct buffer *tables);
+/* Moves the last change, which begins at this offset, to sql->change, and returns its bytes. No
+ * read has seen it yet. *change borrows from the copy. */
+struct slice rows_take_change(struct fsm *fsm, size_t start, struct row_change *change);
 /* Appends a primary key as text, such as { id = 7 }. Long strings are cut short. */
 void rows_describe_key(struct buffer *text, const struct sql_table *table, struct slice key);
 /* These two check the last change, which begins at the offset `start`. If it breaks a rule, they

@@ -68,6 +68,8 @@ struct search {
 void rows_note_rules(struct buffer *tables)
 {
     FOR_EACH_TABLE (table, tables) {
+        if (table->deletions_of.size > 0)
+            rows_find_table(tables, table->deletions_of)->has_deletions = true;
         for (uint32_t j = 0; j < table->named_count; j++)
             table->has_rules |= table->named[j].unique;
         for (uint32_t j = 0; j < table->column_count; j++) {
@@ -349,13 +351,11 @@ static struct slice copy_to(struct buffer *copy, struct slice bytes)
     return buffer_slice(copy);
 }
 
-/* Moves the last change, which begins at this offset, to `copy`, and returns its bytes. No read has
- * seen it yet. *change borrows from the copy. */
-static struct slice take_change(struct overlay *overlay, size_t start, struct buffer *copy,
-                                struct row_change *change)
+struct slice rows_take_change(struct fsm *fsm, size_t start, struct row_change *change)
 {
+    struct overlay *overlay = &fsm->rows->overlay;
     assert(start >= overlay->committed_size);
-    const struct slice bytes = copy_to(copy, buffer_from(&overlay->changes, start));
+    const struct slice bytes = copy_to(&fsm->sql->change, buffer_from(&overlay->changes, start));
     overlay->changes.size = start;
     struct mp_reader reader = mp_reader_of(bytes);
     const bool is_whole = change_read(&reader, change);
@@ -368,7 +368,7 @@ bool rows_check_put(lua_State *L, const struct sql_table *table, size_t start, s
 {
     struct fsm *fsm = fsm_of(L);
     struct row_change change;
-    const struct slice taken = take_change(&fsm->rows->overlay, start, &fsm->sql->change, &change);
+    const struct slice taken = rows_take_change(fsm, start, &change);
     assert(change.kind == ROWS_PUT || change.kind == ROWS_ADD);
     assert(change.kind == ROWS_PUT || old.size == 0);
     budget_charge_bytes(L, taken.size);
@@ -632,6 +632,18 @@ static void search_all(lua_State *L, struct search *search, const struct parents
     }
 }
 
+static void note_cascade(lua_State *L, const struct search *search)
+{
+    for (lua_Integer i = 1; i <= search->count; i++, lua_pop(L, 1)) {
+        lua_rawgeti(L, search->cascade, i);
+        struct slice key = value_text(L, -1);
+        const struct sql_table *table =
+            rows_find_table(&fsm_of(L)->app->tables, slice_split(&key, 0));
+        if (table->has_deletions)
+            deletions_note_row(L, table, rows_read_key(L, table, value_text(L, -1)), NULL);
+    }
+}
+
 static void write_delete(struct buffer *out, const struct key_parts *key)
 {
     change_begin_delete(out, key->table, key->count);
@@ -697,7 +709,7 @@ void rows_check_delete(lua_State *L, const struct sql_table *table, size_t start
     fsm->sql->child_scan.children = NULL;
     fsm->sql->child_scan.steps_before = budget_of(L)->steps_left;
     struct row_change change;
-    const struct slice taken = take_change(&fsm->rows->overlay, start, &fsm->sql->change, &change);
+    const struct slice taken = rows_take_change(fsm, start, &change);
     const struct parents parents = parents_of_change(table, change);
     value_push_text(L, write_bound(&fsm->sql->temporary[0], table, NULL, parents.from, false));
     value_push_text(L, write_bound(&fsm->sql->temporary[0], table, NULL, parents.to, true));
@@ -714,7 +726,10 @@ void rows_check_delete(lua_State *L, const struct sql_table *table, size_t start
     assert(search.count == collected);
     assert(fsm->rows->overlay.changes.size == start); /* The search only reads. */
 
+    note_cascade(L, &search);
+
     /* From here on, only set_nulls raises an error. */
+    start = fsm->rows->overlay.changes.size;
     buffer_append_slice(&fsm->rows->overlay.changes, taken);
     for (lua_Integer i = 1; i <= search.count; i++) {
         struct key_parts key;

@@ -132,6 +132,7 @@ void rows_change_schema(struct fsm *fsm, const struct fsm *before)
     FOR_EACH_TABLE (table, &fsm->app->tables)
         table->needs_mark = true;
     if (!before) return;
+    deletions_follow_schema(fsm, &before->app->tables);
     FOR_EACH_TABLE (was, &before->app->tables) {
         if (was->keep_ms > 0)
             move_marks(fsm, was, rows_match_table(&before->app->tables, was, &fsm->app->tables));

@@ -21,7 +21,7 @@ struct sql_table *rows_begin_call(lua_State *L, bool writes, int count, struct m
     if (writes && fsm->mode == FSM_QUERY) sandbox_raise(L, "a query cannot write rows");
     luaL_argexpected(L, lua_type(L, 1) == LUA_TSTRING, 1, "the name of a table");
     struct sql_table *table = rows_find_table(&fsm->app->tables, value_text(L, 1));
-    if (table && !table->is_dormant)
+    if (table && !table->is_dormant && table->deletions_of.size == 0)
         rows_encode_arguments(L, table, table->key[0], count, reader);
     else
         rows_raise_unknown_table(L);
@@ -167,6 +167,14 @@ static void keep_dormant(const struct sql_table *table, struct mp_item *values, 
     memcpy(values, old_values, table->dormant_count * sizeof *values);
 }
 
+uint64_t rows_write_position(const struct fsm *fsm, struct buffer *out)
+{
+    const uint64_t number = fsm->rows->committed_puts + fsm->rows->puts + 1;
+    mp_write_u64(out, fsm_index(fsm));
+    mp_write_u64(out, number);
+    return number;
+}
+
 void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
                 struct mp_item *values, struct slice old, const bool *is_set)
 {
@@ -177,13 +185,13 @@ void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
         if (is_set[i]) values[i].type = MP_NIL; /* Only "set_null" names a dormant column. */
     }
     check_required(L, table, values);
+    if (table->has_deletions && old.size > 0) deletions_note_row(L, table, old, values);
 
     struct buffer *out = rows_begin_change(fsm, fsm->entry.index);
     const size_t start = out->size;
     assert(kind == ROWS_PUT || kind == ROWS_ADD);
     change_begin_row(out, kind, table->name, table->column_count);
-    mp_write_u64(out, fsm_index(fsm));
-    mp_write_u64(out, fsm->rows->committed_puts + fsm->rows->puts + 1);
+    rows_write_position(fsm, out);
     for (uint32_t i = 0; i < table->column_count; i++)
         rows_write_value(L, out, start, &table->columns[i], values[i]);
 
@@ -202,7 +210,8 @@ void rows_write_whole(lua_State *L, struct sql_table *table, enum rows_change ki
                       struct mp_item *values, const bool *is_set)
 {
     struct slice old = {0};
-    if (table->dormant_count > 0 && kind == ROWS_PUT) old = rows_read_row_of(L, table, values);
+    if ((table->dormant_count > 0 || table->has_deletions) && kind == ROWS_PUT)
+        old = rows_read_row_of(L, table, values);
     rows_write(L, table, kind, values, old, is_set);
 }
 
@@ -319,7 +328,7 @@ int rows_delete(lua_State *L)
                    lua_tostring(L, 1), value_push_text(L, next->name));
 
     struct buffer *out = rows_begin_change(fsm, fsm->entry.index);
-    const size_t start = out->size;
+    size_t start = out->size;
     change_begin_delete(out, table->name, count);
     for (int i = 0; i < 2; i++) {
         if (bounds[i].type == MP_NIL)
@@ -330,6 +339,7 @@ int rows_delete(lua_State *L)
     for (uint32_t i = 0; i < count; i++)
         rows_write_value(L, out, start, &table->columns[table->key[i]], values[table->key[i]]);
     budget_charge_bytes(L, out->size - start);
+    if (table->has_deletions) start = deletions_note_delete(L, table, start);
     if (table->is_parent) rows_check_delete(L, table, start);
     return 0;
 }

@@ -265,6 +265,12 @@ return {
   -- That program may now have raised the level, and deployed its own modules.
   after_upgrade = {
     { "add", { amount = 100 }, gives = 101 },
+    -- This cursor is older than the deploy that has added the feed.
+    {
+      query = "tag_changes",
+      arguments = { index = 1, epoch = -1 },
+      rejects = "cursor_expired",
+    },
     { "$failures.retry", { kind = "timer:finish_if_large", all = true } },
     { query = "texts", gives = { { text = "first" }, { text = "second" } } },
     -- A deploy restarts the fill, which takes a moment to fail again.

@@ -106,6 +106,14 @@ fsm.sql = {
   },
 }
 
+fsm.feed("tag_changes", {
+  table = "tags",
+  columns = "id",
+  where = "name LIKE 'Deleted%'",
+  deletions = true,
+  keep_deletions_ms = 3650 * DAY_MS,
+})
+
 fsm.declare.pages =
   { result = types.list { body = types.map "any", title = "string", n = types.list "number" } }
 fsm.declare.compute = { access = "user" }
