@@ -196,7 +196,7 @@ local function fits(line, declared, ignored)
   local texts, values = collections.keys(line), {}
   local is_ignored = column_names.select(texts, ignored)
   local found =
-    column_names.match(texts, collections.pluck(declared.columns, "name"), is_ignored)
+    column_names.match(texts, collections.pluck(declared.columns, "name"), is_ignored, true)
   for i, text in ipairs(texts) do
     if not (found[i] or is_ignored[i]) then return false end
     values[found[i] or ""] = line[text]

@@ -30,7 +30,7 @@ Keys.__index = Keys
 function Keys:match(first, number)
   local texts, columns = self.texts, collections.pluck(self.declared.columns, "name")
   local ignored = names.select(texts, formats.names(self.options.ignore_columns))
-  local found, rivals = names.match(texts, columns, ignored)
+  local found, rivals = names.match(texts, columns, ignored, true)
   local owners = {}
   for i, name in pairs(found) do
     owners[name] = i
@@ -154,7 +154,8 @@ return function(_, schema, options, sink)
         .. "values: write null there, or import them from a file of their own"
       sink.reject(nil, why:format(uneven))
     end
-    if (rows ~= "" or not piece) and #absent ~= absent_count then
+    -- Only `[]` says that there are no rows. A blank file must not let a mirror empty the table.
+    if (rows ~= "" or not piece and unit == "row") and #absent ~= absent_count then
       if keys.numbered and not absent_count then sink.numbered(name) end
       sink.tables { [name] = absent }
       absent_count = #absent

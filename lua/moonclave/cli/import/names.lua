@@ -50,8 +50,20 @@ local function joined_words(text)
   return RESERVED[name] or (name:gsub("^%d", "x%0"))
 end
 
+--- Returns a name that ends in a checksum of a text. Apps declare it, so it must never change.
+---@param text string
+---@return string
+local function checked_name(text)
+  local words, sum = joined_words(text), 0
+  for _, byte in ipairs { text:lower():byte(1, 200) } do
+    sum = (sum * 257 + byte) % 999983
+  end
+  return ("%s_%06d"):format(words == "" and "column" or words:sub(1, NAME_BYTES_MAX - 7), sum)
+end
+
 --- Returns a different valid name for each text. `Growth %` becomes growth_percent, `2019` becomes
---- x2019, a second `Note` becomes note_2, and a third text without Latin letters becomes column_3.
+--- x2019, a second `Note` becomes note_2, and an empty third text becomes column_3. A text without
+--- Latin letters gets a checksum, since a name for its position would match any such cell.
 ---@param texts string[]
 ---@return string[]
 function M.propose(texts)
@@ -65,6 +77,7 @@ function M.propose(texts)
 
   for i, text in ipairs(texts) do
     local words = names[i] or joined_words(text)
+    if words == "" and text ~= "" then words = checked_name(text) end
     local stem = (words == "" and "column_" .. i or words):sub(1, NAME_BYTES_MAX)
     while not names[i] do
       counts[stem] = (counts[stem] or 0) + 1
@@ -74,6 +87,22 @@ function M.propose(texts)
         names[i], is_taken[name] = name, true
       end
     end
+  end
+  return names
+end
+
+--- Does for the keys of JSON objects what `propose` does. Their order means nothing, so a checksum
+--- takes the place of a count.
+---@param texts string[]
+---@return string[]
+function M.propose_for_keys(texts)
+  local names, counts = {}, {}
+  for i, text in ipairs(texts) do
+    names[i] = M.propose({ text })[1]
+    counts[names[i]] = (counts[names[i]] or 0) + 1
+  end
+  for i, text in ipairs(texts) do
+    if counts[names[i]] > 1 and text ~= names[i] then names[i] = checked_name(text) end
   end
   return names
 end
@@ -107,16 +136,17 @@ end
 ---@param texts string[]
 ---@param declared string[]
 ---@param ignored? table<integer, true>
+---@param are_keys? boolean whether the names are those of `propose_for_keys`
 ---@return table<integer, string> found
 ---@return table<integer, integer> rivals
-function M.match(texts, declared, ignored)
+function M.match(texts, declared, ignored, are_keys)
   local is_declared, by_key = {}, {}
   for _, name in ipairs(declared) do
     local key = M.key(name)
     is_declared[name], by_key[key] = name, by_key[key] == nil and name
   end
 
-  local found, rivals, owners, proposed = {}, {}, {}, M.propose(texts)
+  local found, rivals, owners = {}, {}, {}
   local function assign(name_of)
     for i, text in ipairs(texts) do
       local name = not (found[i] or ignored and ignored[i]) and name_of(text, i)
@@ -129,7 +159,13 @@ function M.match(texts, declared, ignored)
   end
   assign(function(text) return is_declared[text] end)
   assign(function(text) return is_declared[text:lower()] end)
-  assign(function(text, i) return utf8.len(text) and is_declared[proposed[i]] end)
+  if are_keys then
+    assign(function(text) return is_declared[checked_name(text)] end)
+    assign(function(text) return is_declared[M.propose({ text })[1]] end)
+  else
+    local proposed = M.propose(texts)
+    assign(function(text, i) return utf8.len(text) and is_declared[proposed[i]] end)
+  end
   assign(function(text) return by_key[M.key(text)] end)
   return found, rivals
 end

@@ -71,7 +71,8 @@ end
 function M:add_unknown(number, texts, declared, ignoring)
   local shown, columns = {}, collections.pluck(declared.columns, "name")
   for i, text in ipairs(texts) do
-    shown[i] = printer.line(text)
+    local name = i <= ITEMS_SHOWN and names.propose({ text })[1]:match "^column_%d%d+$"
+    shown[i] = printer.line(text) .. (name and (" (%s)"):format(name) or "")
   end
   local why = "the table %s has no column %s. Its columns are %s. Correct the file or the app"
   why = why:format(self.options.table, M.brief(shown, " or "), M.brief(columns, ", "))

@@ -271,6 +271,29 @@ describe("moonclave import", function()
     }, rows "SELECT * FROM pragmax ORDER BY user_id")
   end)
 
+  cluster.it("fills the same columns whatever order the keys of JSON have", function()
+    local keys =
+      { '"\\u540d":"name"', '"住":"town"', '"$n":"dollar"', '"€n":"euro"', '"n":"n"' }
+    local message = expect.exit(1, import("keys.jsonl", "{" .. table.concat(keys, ",") .. "}"))
+    has(message, 'column_108143 = "string", -- "住"')
+    follow(message)
+    local first = rows "SELECT * FROM keys"
+    local reversed = ("{%s,%s,%s,%s,%s}"):format(keys[5], keys[4], keys[3], keys[2], keys[1])
+    expect.exit(0, import("keys.jsonl", reversed, "--table=keys", "--mode=mirror"))
+    assert.same(first, rows "SELECT * FROM keys")
+  end)
+
+  cluster.it("keeps the empty values of a file with one column", function()
+    follow(expect.exit(1, import("single.csv", 'n\n7\n""\n\n9\n')))
+    assert.same({ { n = 7 }, {}, { n = 9 } }, rows "SELECT n FROM single ORDER BY id")
+  end)
+
+  cluster.it("proposes no unique index that is stricter than SQLite's", function()
+    local sql = [[CREATE TABLE pairs (a TEXT, b TEXT, UNIQUE (a COLLATE nocase, b));
+      INSERT INTO pairs VALUES ('a', 'x'), ('a', 'X')]]
+    says(1, 'pairs_1" is left out', import_database(sql))
+  end)
+
   cluster.it("proposes nothing that would lose or change a cell", function()
     says(1, 'n = "string", -- As "number": "1,234" is', import("a.csv", 'n,b\n"1,234",1\n'))
     says(1, 'key = { "row_number" }', import("a.csv", "id,b\n1,1\n1,2\n"))

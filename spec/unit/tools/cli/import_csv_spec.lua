@@ -31,7 +31,7 @@ local SCHEMA = {
   prices = {
     key = { "id" },
     columns = {
-      column("column_3", "string", { optional = true }),
+      column("column_672781", "string", { optional = true }),
       column("id", "integer"),
       column("price_eur", "number"),
       column("product_name", "string"),
@@ -588,10 +588,16 @@ describe("the rows of a CSV file", function()
     local rows, notes =
       read("Product name:,\n" .. header .. "Tea,3.5,x,7\n", { table = "prices" })
     assert.same(
-      { { line = 3, id = 7, product_name = "Tea", price_eur = 3.5, column_3 = "x" } },
+      { { line = 3, id = 7, product_name = "Tea", price_eur = 3.5, column_672781 = "x" } },
       rows
     )
-    assert.matches('reads: "Цена" as column_3', notes)
+    assert.matches('reads: "Цена" as column_672781', notes)
+    assert_rejected("the file has no header", "a,b,Имя\n", { table = "prices" })
+    assert_rejected(
+      '"Имя" (column_247364)',
+      header:gsub("Цена", "Имя"),
+      { table = "prices" }
+    )
     assert_rejected(
       "2: the header is repeated",
       header .. "\u{feff}" .. header,

@@ -21,7 +21,7 @@ describe("the names of an imported file", function()
       { "Growth %", "growth_percent" },
       { "#", "number" },
       { "2019", "x2019" },
-      { "Цена 1", "column_10" },
+      { "Цена 1", "column_275971" },
       { "oid", "o_id" },
       { "Id", "id_2" },
       { "id", "id" },

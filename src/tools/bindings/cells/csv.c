@@ -405,8 +405,8 @@ static void on_cell(void *data, size_t size, void *context)
     reader->is_after_cr = false;
 }
 
-/* libcsv calls this for every CR and LF outside of quotes. An empty line is never a row: every
- * table has a key, which is not NULL, and programs write an empty key as "". */
+/* libcsv calls this for every CR and LF outside of quotes. An empty line is never a row, because
+ * programs write a row that has only an empty cell as "". */
 static void on_row(int end, void *context)
 {
     struct csv_reader *reader = context;
@@ -414,7 +414,10 @@ static void on_row(int end, void *context)
     reader->is_after_cr = end == '\r';
     if (ends_crlf || has_stopped(reader)) return;
 
-    if (!reader->has_value && !(reader->has_quotes && reader->has_text_key))
+    const struct csv_layout *layout = &reader->layout;
+    const bool lacks_key = layout->numbered > 0 || layout->table->key_count == 0;
+    const bool may_be_empty = reader->has_text_key || (lacks_key && layout->field_count == 1);
+    if (!reader->has_value && !(reader->has_quotes && may_be_empty))
         reader->outcome.empty_rows++;
     else if (check_quotes(reader) && check_count(reader) && check_is_no_header(reader) &&
              check_unnamed(reader) && check_key(reader) && resolve_escapes(reader))

@@ -160,8 +160,11 @@ local function add_indexes(work, each, proposed)
       is_plain = is_plain and column and has_any(collation, "^binary$ ^nocase$")
       if is_plain and not collections.contains(index, column.name) then
         index[#index + 1] = column.name
-        index.ignore_case = index.ignore_case
-          or collation == "nocase" and column.type == "string"
+        if column.type == "string" then
+          -- An app's index ignores the case of all of its columns, or of none.
+          is_plain = index.ignore_case ~= (collation ~= "nocase") or not index.unique
+          index.ignore_case = collation == "nocase"
+        end
       end
     end
 

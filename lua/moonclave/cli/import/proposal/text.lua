@@ -195,7 +195,7 @@ local function survey_json(options, sink)
   end
 
   -- A string stays a string, unless all are times.
-  local proposed = names.propose(texts)
+  local proposed = names.propose_for_keys(texts)
   for _, column in ipairs(survey.columns) do
     column.name, column.optional = proposed[column.position], column.count < rows
     column.readings = collections.filter(
@@ -218,7 +218,11 @@ end
 local function propose(options, sink)
   local columns, texts = (options.format == "json" and survey_json or survey_csv)(options, sink)
   local proposed = { name = options.table, columns = columns }
-  for _, column in ipairs(columns) do
+  for i, column in ipairs(columns) do
+    local text = texts[column.position or i]
+    if column.name:find "_%d+$" and names.key(text) ~= names.key(column.name) then
+      column.remark = printer.line(text) .. (column.remark and ". " .. column.remark or "")
+    end
     local is_key = column.values and not column.optional and not proposed.key
     if is_key and (column.type == "integer" or column.type == "string") then
       proposed.key = { column.name }
