@@ -49,7 +49,7 @@ local function send_columns(header, sink)
       columns[#columns + 1], texts[#texts + 1] = name, header.cells[i]
     end
   end
-  sink.columns(columns, texts, header.separator)
+  sink.columns(columns, texts, header)
 end
 
 ---@type ImportReader

@@ -25,7 +25,7 @@ local program = require "moonclave.program"
 ---@field tables fun(absent: table<string, string[]>)
 ---@field rows fun(table_name: string, rows: string)
 ---@field numbered fun(table_name: string) precedes `tables` if the keys are numbers (numbering.lua)
----@field columns? fun(names: string[], texts: string[], separator: string) see csv.lua
+---@field columns? fun(names: string[], texts: string[], header: CsvHeader) see csv.lua
 ---@field used_id fun(id: integer) makes ctx.new_id() continue above an id that no row has
 ---@field note fun(text: string) adds a line to the summary
 ---@field places fun(fields: table) sets fields of the plan's ImportPlaces
@@ -54,7 +54,7 @@ local CELL_FLAGS = "ignore-columns decimal dates zone accept-rounded "
 local CSV = {
   title = "CSV",
   reader = "csv",
-  flags = CELL_FLAGS .. "encoding apostrophes quotes escapes null verbatim",
+  flags = CELL_FLAGS .. "encoding header apostrophes quotes escapes null verbatim",
 }
 
 -- `flags` lists those flags of a format that some other format lacks.

@@ -136,24 +136,52 @@ local function search(text, starts, declared, separators, numbered)
   return best
 end
 
+--- Returns the header that --header gives, if a separator divides the first row into as many cells.
+---@param text string
+---@param separators string[]
+---@param options table
+---@return CsvHeader?
+local function given(text, separators, options)
+  local cells = collections.matches(options.header .. ",", "%s*([^,]-)%s*,")
+  for _, separator in ipairs(separators) do
+    local header = read_candidate(text, text:find "[^\r\n]" or 1, 1, separator)
+    if #header.cells == #cells then
+      local fields =
+        { after = 1, next_line = 1, cells = cells, count = #cells, is_padded = false }
+      header.quotes = not separator:find "[\t|]" and "remove" or nil
+      return collections.merge(header, fields)
+    end
+  end
+end
+
+--- Gives a header a table of optional strings, for the cells in the set `is_used`, or else for all.
+---@param header CsvHeader
+---@param options table
+---@param is_used table<integer, true>?
+local function declare_strings(header, options, is_used)
+  local ignored, columns = find_ignored(header.cells, options), {}
+  for i, name in ipairs(names.propose(header.cells)) do
+    if (not is_used or is_used[i]) and not ignored[i] then
+      table.insert(columns, { name = name, type = "string", optional = true })
+    end
+  end
+  header.declared, header.count = { columns = columns, key = channel.array {} }, #columns
+end
+
 --- Returns the header of a file that has no table, with a table of optional strings for its cells.
 ---@param text string
 ---@param starts integer[]
 ---@param separators string[]
 ---@param options table
+---@param reject fun(line: integer?, why: string)
 ---@return CsvHeader?
-local function guess(text, starts, separators, options)
-  local at, separator, is_used = survey.find_header(text, separators)
+local function guess(text, starts, separators, options, reject)
+  local at, separator, is_used, width = survey.find_header(text, separators)
+  if width and not at then reject(nil, survey.explain_no_header(width)) end
   for line, start in ipairs(starts) do
     if start == at then
       local header = read_candidate(text, start, line, separator --[[@as string]])
-      local ignored, columns = find_ignored(header.cells, options), {}
-      for i, name in ipairs(names.propose(header.cells)) do
-        if assert(is_used)[i] and not ignored[i] then
-          table.insert(columns, { name = name, type = "string", optional = true })
-        end
-      end
-      header.declared, header.count = { columns = columns, key = channel.array {} }, #columns
+      declare_strings(header, options, is_used)
       return header
     end
   end
@@ -261,7 +289,7 @@ local function explain_absence(text, declared, options)
   local columns = declared
     and problem_lists.brief(collections.pluck(declared.columns, "name"), ", ")
   local why = "the file has no header: add a first line that names the columns%s, with commas, "
-    .. "semicolons, tabs or | between them"
+    .. "semicolons, tabs or | between them, or list them in --header"
   return why:format(columns and (" of %s (%s)"):format(options.table, columns) or "")
 end
 
@@ -285,11 +313,19 @@ function M.find(text, is_whole, declared, options, problems, reject)
   end
 
   local header
-  if declared then
+  if options.header then
+    header = given(text, separators, options)
+    if not header then
+      reject(nil, "--header must have one name for each cell of the first row")
+    end
+    if not declared then
+      declare_strings(header --[[@as CsvHeader]], options)
+    end
+  elseif declared then
     header =
       search(text, starts, declared, separators, numbering.column_of(declared, options.table))
   else
-    header = guess(text, starts, separators, options)
+    header = guess(text, starts, separators, options, reject)
   end
   if not header then reject(nil, explain_absence(text, declared, options)) end
   ---@cast header CsvHeader

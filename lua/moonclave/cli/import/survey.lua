@@ -1,5 +1,6 @@
 -- Finds the header and the separator of a CSV file for which the app has no table yet, from the
 -- shape of its first rows. The result only leads to a proposed declaration.
+local COLUMNS_MAX = require "moonclave.sandbox.schema".COLUMNS_MAX
 local csvrows = require "moonclave.csvrows"
 
 local M = {}
@@ -35,11 +36,22 @@ local function split(text, separator)
   return rows
 end
 
---- Returns the position of the header, its separator, and the set of the columns that have text.
---- Returns nil if the first full row looks like data.
+--- Returns the message for a file without a header, whose rows have this many cells.
+---@param width integer
+---@return string
+function M.explain_no_header(width)
+  local names = {}
+  for i = 1, math.min(width, COLUMNS_MAX) do
+    names[i] = "column_" .. i
+  end
+  return "the file has no header: name its columns, as in --header " .. table.concat(names, ",")
+end
+
+--- Returns the position of the header, its separator, the set of the columns that have text, and
+--- the number of cells in a row. The position is nil if the first full row looks like data.
 ---@param text string
 ---@param separators string[] in the order of preference
----@return integer?, string?, table<integer, true>?
+---@return integer?, string?, table<integer, true>?, integer?
 function M.find_header(text, separators)
   local best ---@type SurveyedRows
   for _, separator in ipairs(separators) do
@@ -70,7 +82,7 @@ function M.find_header(text, separators)
     if (row.filled + (row.cells[1] == "" and 1 or 0)) * 2 > width then
       local first = row.cells[1]
       local is_data = first:find "^%-?%d[%d.,:/ -]*$" and not first:find "^[12]%d%d%d$"
-      return not is_data and row.at or nil, best.separator, is_used
+      return not is_data and row.at or nil, best.separator, is_used, best.width
     end
   end
 end

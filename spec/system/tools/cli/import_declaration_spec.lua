@@ -298,7 +298,20 @@ describe("moonclave import", function()
     says(1, 'n = "string", -- As "number": "1,234" is', import("a.csv", 'n,b\n"1,234",1\n'))
     says(1, 'key = { "row_number" }', import("a.csv", "id,b\n1,1\n1,2\n"))
     says(1, "--escapes KEEP_OR_DECODE", import("a.csv", "a,b\n\\N,x\nx,y\n"))
-    says(1, "the file has no header", import("a.csv", "Ann,5,1.5\nBob,6,2.5\n"))
+    local bare = expect.exit(1, import("bare.csv", "Ann,5,1.5\nBob,6,2.5\n"))
+    has(bare, "the file has no header", "--header column_1,column_2,column_3")
+    follow(bare)
+    assert.same({ { n = 11 } }, rows "SELECT sum(column_2) AS n FROM bare")
+    says(
+      1,
+      "one name for each cell",
+      import("bare.csv", nil, "--table=docs", "--header=id,body")
+    )
+    says(
+      0,
+      "imported 2 rows",
+      import("bare.csv", "801;a\n802;b\n", "--table=docs", "--header=id, body")
+    )
     says(1, "No column holds both", import("a.jsonl", '{"a": 1}\n{"a": [1]}\n'))
     says(1, "take the rows out", import("a.json", '{"people": [{"a": 1}]}'))
     says(

@@ -3,6 +3,7 @@
 -- import will read it. That second reading finds the flags that the file needs.
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
+local explain_no_header = require "moonclave.cli.import.survey".explain_no_header
 local formats = require "moonclave.cli.import.formats"
 local json = require "moonclave.json"
 local jsonrows = require "moonclave.jsonrows"
@@ -18,6 +19,7 @@ local schemas = require "moonclave.sandbox.schema"
 local FLAGS = {
   { "encoding", words = "add %-%-encoding (UTF%-%w+)" },
   { "encoding", words = "%-%-encoding (windows%-1252)" },
+  { "header", words = "%-%-header (column_[%w_,]+)" },
   { "null", words = "add %-%-null (NULL)" },
   { "apostrophes", words = "%-%-apostrophes (keep)", shown = "KEEP_OR_REMOVE" },
   { "escapes", words = "%-%-escapes (keep)", shown = "KEEP_OR_DECODE" },
@@ -62,8 +64,10 @@ end
 ---@return SurveyedColumn[] columns
 ---@return string[] texts their names in the file
 local function survey_csv(options, sink)
-  local survey, texts
-  local function begin(column_names, header, separator)
+  local survey, texts, width
+  local function begin(column_names, header, found)
+    local separator = found.separator
+    width = #found.cells
     local may_have_commas = separator == ";"
       or not options.verbatim and (separator ~= "," or not header[2])
     survey, texts = readings.new(options, may_have_commas), header
@@ -86,8 +90,8 @@ local function survey_csv(options, sink)
   read_csv(options[1], {}, options, quiet_sink(sink, { columns = begin, rows = add_rows }))
 
   options.decimal = survey:finish() or options.decimal
-  if is_row(survey.columns, texts) then
-    sink.reject(nil, "the file has no header: add a first line that names the columns")
+  if not options.header and is_row(survey.columns, texts) then
+    sink.reject(nil, explain_no_header(width))
   end
   return survey.columns, texts
 end
