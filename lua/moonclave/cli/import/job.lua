@@ -352,6 +352,13 @@ local function send_all(job, plan)
   end
 end
 
+-- Even if --from leaves out only the header of a file, the plan omits the checks of its mode.
+---@param plan table
+---@return boolean
+local function is_continued(plan)
+  return plan.last_passed > 0 or plan.from > 1 and next(plan.absent) ~= nil
+end
+
 -- Checks that --from continues an unfinished import. It may skip one rejected line on purpose. The
 -- mode "missing" sends only some of the lines, so a gap means nothing there.
 ---@param plan table
@@ -360,7 +367,7 @@ end
 ---@return string? objection
 ---@return string? warning
 local function check_gap(plan, name, records)
-  if plan.last_passed == 0 then return nil end
+  if not is_continued(plan) then return nil end
   local line, has_locks, fingerprint = unfinished.stopped_at(records, name)
   if not line then
     local why = "no import of this file is unfinished under this name, so the cluster may lack the "
@@ -385,7 +392,7 @@ end
 ---@param plan table
 ---@param record table from unfinished.lua
 function M.check_from(job, plan, record)
-  if plan.last_passed == 0 then return end
+  if not is_continued(plan) then return end
   -- Without `since`, this begins no import, and only lists the records.
   local reply, err = submit(job, channel.pack { { fence = 0, last_id = 0 } })
   if err then fail(err.code, "%s. Nothing was imported", err.message) end

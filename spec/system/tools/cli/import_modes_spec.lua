@@ -165,6 +165,18 @@ describe("an import", function()
     )
   end)
 
+  cluster.it("continues no import that has not begun, even below the header", function()
+    for _, mode in ipairs { "--mode=mirror", "--mode=replace" } do
+      local text = "id,name\n1,z\n"
+      says(
+        1,
+        "no import of this file",
+        import("a.csv", text, "--table=staff", "--from=2", mode)
+      )
+    end
+    assert.equal(BEFORE, staff())
+  end)
+
   for _, into in ipairs { "plain", "staff" } do
     cluster.it(
       "keeps and lists a row that a client adds to " .. into .. " meanwhile",
