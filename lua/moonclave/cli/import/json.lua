@@ -30,6 +30,10 @@ Keys.__index = Keys
 function Keys:match(first, number)
   local texts, columns = self.texts, collections.pluck(self.declared.columns, "name")
   local ignored = names.select(texts, formats.names(self.options.ignore_columns))
+  -- Later keys give no column to a key that had none, and matching it again would take long.
+  for i = 1, first - 1 do
+    ignored[i] = not self.found[i] or nil
+  end
   local found, rivals = names.match(texts, columns, ignored, true)
   local owners = {}
   for i, name in pairs(found) do
