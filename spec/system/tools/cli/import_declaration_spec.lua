@@ -281,6 +281,8 @@ describe("moonclave import", function()
     local reversed = ("{%s,%s,%s,%s,%s}"):format(keys[5], keys[4], keys[3], keys[2], keys[1])
     expect.exit(0, import("keys.jsonl", reversed, "--table=keys", "--mode=mirror"))
     assert.same(first, rows "SELECT * FROM keys")
+    message = expect.exit(1, import_database "CREATE TABLE 住 AS SELECT 1 AS 住")
+    has(message, '-- "住"\nfsm.sql.tables.column_108143', 'column_108143 = "integer?", -- "住"')
   end)
 
   cluster.it("keeps the empty values of a file with one column", function()

@@ -40,6 +40,14 @@ function M.table_names(texts)
   return proposed
 end
 
+--- Returns a remark with the name in the file, if the proposed name does not show it.
+---@param name string
+---@param text string
+---@return string?
+function M.origin(name, text)
+  return name:find "_%d+$" and names.key(text) ~= names.key(name) and printer.line(text) or nil
+end
+
 --- Gives a table a key that its file lacks, so that the import numbers the rows.
 ---@param proposed ProposedTable
 ---@param texts string[] the names in the file, none of which may match the key

@@ -197,6 +197,7 @@ local function propose_table(work, each, name)
   local texts = collections.pluck(all, "name")
   local proposed =
     { name = name, each = each, columns = {}, by_source = {}, indexes = {}, remarks = {} }
+  proposed.remarks[1] = proposal.origin(name, each.name)
   proposed.key_size = #collections.filter(all, function(column) return column.pk ~= "0" end)
   for i, column_name in ipairs(names.propose(texts)) do
     local column = all[i]
@@ -205,6 +206,7 @@ local function propose_table(work, each, name)
     elseif not ignored[i] then
       column.name, column.source, column.is_id =
         column_name, catalog.quoted(texts[i]), column.pk ~= "0"
+      column.remark = proposal.origin(column_name, texts[i])
       proposed.by_source[texts[i]:lower()] = column
       table.insert(proposed.columns, column)
     end

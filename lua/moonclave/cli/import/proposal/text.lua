@@ -223,10 +223,7 @@ local function propose(options, sink)
   local columns, texts = (options.format == "json" and survey_json or survey_csv)(options, sink)
   local proposed = { name = options.table, columns = columns }
   for i, column in ipairs(columns) do
-    local text = texts[column.position or i]
-    if column.name:find "_%d+$" and names.key(text) ~= names.key(column.name) then
-      column.remark = printer.line(text) .. (column.remark and ". " .. column.remark or "")
-    end
+    column.remark = proposal.origin(column.name, texts[column.position or i]) or column.remark
     local is_key = column.values and not column.optional and not proposed.key
     if is_key and (column.type == "integer" or column.type == "string") then
       proposed.key = { column.name }
