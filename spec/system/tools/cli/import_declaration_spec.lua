@@ -282,7 +282,11 @@ describe("moonclave import", function()
     expect.exit(0, import("keys.jsonl", reversed, "--table=keys", "--mode=mirror"))
     assert.same(first, rows "SELECT * FROM keys")
     message = expect.exit(1, import_database "CREATE TABLE 住 AS SELECT 1 AS 住")
-    has(message, '-- "住"\nfsm.sql.tables.column_108143', 'column_108143 = "integer?", -- "住"')
+    has(
+      message,
+      '-- "住"\nfsm.sql.tables.column_108143',
+      'column_108143 = "integer?", -- "住"'
+    )
   end)
 
   cluster.it("keeps the empty values of a file with one column", function()
