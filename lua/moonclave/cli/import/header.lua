@@ -136,22 +136,36 @@ local function search(text, starts, declared, separators, numbered)
   return best
 end
 
---- Returns the header that --header gives, if a separator divides the first row into as many cells.
+--- Returns the header that --header gives. Its separator divides the first row into as many cells.
 ---@param text string
+---@param line integer the first one that may have a row
 ---@param separators string[]
 ---@param options table
----@return CsvHeader?
-local function given(text, separators, options)
+---@param reject fun(line: integer?, why: string)
+---@return CsvHeader
+local function given(text, line, separators, options, reject)
   local cells = collections.matches(options.header .. ",", "%s*([^,]-)%s*,")
+  local at, header = line == 1 and 1 or line_after(text, 1), nil
   for _, separator in ipairs(separators) do
-    local header = read_candidate(text, text:find "[^\r\n]" or 1, 1, separator)
-    if #header.cells == #cells then
-      local fields =
-        { after = 1, next_line = 1, cells = cells, count = #cells, is_padded = false }
-      header.quotes = not separator:find "[\t|]" and "remove" or nil
-      return collections.merge(header, fields)
+    local row = read_candidate(text, text:find("[^\r\n]", at) or at, 1, separator)
+    if #row.cells == #cells and header and cells[2] and header.separator ~= "\t" then
+      local why = "%s and %s could both separate the cells: add a first line such as sep=%s"
+      reject(
+        nil,
+        why:format(printer.line(header.separator), printer.line(separator), separator)
+      )
     end
+    header = header or #row.cells == #cells and row
   end
+  if not header then
+    reject(nil, "--header must have one name for each cell of the first row")
+  end
+  ---@cast header CsvHeader
+  header.quotes = not header.separator:find "[\t|]" and "remove" or nil
+  return collections.merge(
+    header,
+    { after = at, next_line = line, cells = cells, count = #cells, is_padded = false }
+  )
 end
 
 --- Gives a header a table of optional strings, for the cells in the set `is_used`, or else for all.
@@ -314,13 +328,8 @@ function M.find(text, is_whole, declared, options, problems, reject)
 
   local header
   if options.header then
-    header = given(text, separators, options)
-    if not header then
-      reject(nil, "--header must have one name for each cell of the first row")
-    end
-    if not declared then
-      declare_strings(header --[[@as CsvHeader]], options)
-    end
+    header = given(text, named and 2 or 1, separators, options, reject)
+    if not declared then declare_strings(header, options) end
   elseif declared then
     header =
       search(text, starts, declared, separators, numbering.column_of(declared, options.table))

@@ -583,6 +583,12 @@ describe("the rows of a CSV file", function()
     )
   end)
 
+  it("without a header are not split at a separator that is in doubt", function()
+    local options = { table = "words", header = "word,text" }
+    assert_rejected('"," and ";" could both separate', "1,5;y\n", options)
+    assert.same({ { line = 2, word = "1,5", text = "y" } }, (read("sep=;\n1,5;y\n", options)))
+  end)
+
   it("fill the columns whose names have the letters and digits of the header", function()
     local header = "Product Name,Price (EUR),Цена,ID\n"
     local rows, notes =
