@@ -171,7 +171,7 @@ local function describe_absent(plan, note)
     )
     if columns[1] then
       note(
-        "these columns of %s are not read from the file, and %s: %s",
+        "where the file lacks these columns of %s, they %s: %s",
         name,
         plan.mode == "update" and "keep their values" or "get their defaults or NULL",
         table.concat(collections.pluck(columns, "name"), ", ")

@@ -56,6 +56,10 @@ function M.find_header(text, separators)
   local best ---@type SurveyedRows
   for _, separator in ipairs(separators) do
     local rows = split(text, separator)
+    if separator:find "[\t|]" then -- A quote may be a part of the text there.
+      local plain = split(text:gsub('"', "'"), separator)
+      if plain.score * #rows > rows.score * #plain then rows = plain end
+    end
     if (rows.score * 2 < #rows or rows.score == 1 and #rows > 1) and rows.score < 10 then
       rows.width, rows.score = 1, 0
     end

@@ -289,6 +289,14 @@ describe("moonclave import", function()
     )
   end)
 
+  cluster.it("proposes all columns if a text between tabs begins with a quote", function()
+    local text = 'sku\ttitle\tstock\n007\t"Bond" poster\t3\nA1\t12" pipe\t\nB2\tplain\t0\n'
+    local message = expect.exit(1, import("goods.tsv", text, "--quotes=keep"))
+    has(message, 'use key = { "sku" }')
+    follow(message)
+    assert.same({ { title = '"Bond" poster' } }, rows "SELECT title FROM goods WHERE stock = 3")
+  end)
+
   cluster.it("keeps the empty values of a file with one column", function()
     follow(expect.exit(1, import("single.csv", 'n\n7\n""\n\n9\n')))
     assert.same({ { n = 7 }, {}, { n = 9 } }, rows "SELECT n FROM single ORDER BY id")

@@ -57,7 +57,7 @@ function M:add_column(name)
       table.insert(column.readings, { type = type, mark = mark, probe = probe, kinds = {} })
     end
   end
-  column.values = (name == "id" or not self.columns[1] and name:find "_id$") and {} or nil
+  column.values = (name == "id" or not self.columns[1]) and {} or nil
   table.insert(self.columns, column)
   return column
 end

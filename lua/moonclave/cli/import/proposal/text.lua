@@ -25,6 +25,9 @@ local FLAGS = {
   { "escapes", words = "%-%-escapes (keep)", shown = "KEEP_OR_DECODE" },
   { "quotes", words = "%-%-quotes (remove)", shown = "KEEP_OR_REMOVE" },
 }
+local DISTINCT =
+  'Each row has another %s. If it names the row, use key = { "%s" } and no numbers.'
+local NO_CHANGE = "A key cannot change later, and a file with other rows gets other numbers."
 local LONG_INTEGER = "([:,[]%s*%-?)" .. ("%d"):rep(19) .. "%d*%f[^%w.]"
 
 local function ignore() end
@@ -221,17 +224,24 @@ end
 ---@return ProposedTable
 local function propose(options, sink)
   local columns, texts = (options.format == "json" and survey_json or survey_csv)(options, sink)
-  local proposed = { name = options.table, columns = columns }
+  local proposed, distinct = { name = options.table, columns = columns }, nil
   for i, column in ipairs(columns) do
     column.remark = proposal.origin(column.name, texts[column.position or i]) or column.remark
-    local is_key = column.values and not column.optional and not proposed.key
-    if is_key and (column.type == "integer" or column.type == "string") then
+    local may_be_key = column.values
+      and not (column.optional or proposed.key)
+      and (column.type == "integer" or column.type == "string")
+    if may_be_key and column.name:find "%f[^_\0]id$" then
       proposed.key = { column.name }
     elseif (options.escapes or options.null) and column.type == "string" then
       column.optional = true
+    elseif may_be_key then
+      distinct = column.name
     end
   end
-  if not proposed.key then proposal.add_key(proposed, texts) end
+  if not proposed.key then
+    proposal.add_key(proposed, texts)
+    proposed.remarks = distinct and { DISTINCT:format(distinct, distinct), NO_CHANGE }
+  end
 
   while true do
     local schema = { [options.table] = proposal.declared(proposed) }
