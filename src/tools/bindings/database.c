@@ -90,6 +90,8 @@ static const struct time_unit {
 } time_units[] = {{"Julian days", 2299160.5, 5373484.5, 2440587.5, 86400000},
                   {"seconds", 1e8, 1e10, 0, 1000},
                   {"milliseconds", 1e11, 1e13, 0, 1}};
+/* Apple's Core Data has this unit. Its databases have the table Z_METADATA. */
+static const struct time_unit core_data = {"seconds since 2001", .at_1970 = -978307200, .ms = 1000};
 
 struct source {
     bool has_times;
@@ -111,6 +113,7 @@ static enum error_code write_time(struct source *source, double value, struct bu
         const double size = time_units[i].at_1970 == 0 ? fabs(value) : value;
         if (size >= time_units[i].min && size < time_units[i].max) unit = &time_units[i];
     }
+    if (source->unit == &core_data) unit = &core_data;
     if (source->unit == NULL) source->unit = unit;
 
     if (value != 0 && (unit == NULL || unit != source->unit))
@@ -218,9 +221,13 @@ static int read_rows(lua_State *L)
     const struct cell_style *style = cell_push_style(L, OPTIONS, table);
 
     struct source sources[ROWS_COLUMNS_MAX] = {0};
-    for (uint32_t i = 0; i < table->column_count; i++)
+    const bool is_core_data = sqlite3_exec(database->connection, "SELECT 1 FROM Z_METADATA", NULL,
+                                           NULL, NULL) == SQLITE_OK;
+    for (uint32_t i = 0; i < table->column_count; i++) {
+        sources[i].unit = is_core_data ? &core_data : NULL;
         sources[i].has_times = cell_has_type(&table->columns[i], "integer") &&
                                is_time_type(sqlite3_column_decltype(database->statement, (int)i));
+    }
 
     lua_Integer number = luaL_checkinteger(L, NUMBER);
     struct error error = {0};

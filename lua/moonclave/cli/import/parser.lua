@@ -204,6 +204,7 @@ function M.read(cluster, options, plan)
   local child = process.start(function(send)
     local fingerprint = new_fingerprint()
     if read then
+      fingerprint(options.mode or "") -- A continued import omits the checks of its mode.
       send_rows(read, options, plan.sql_tables, fingerprint, send)
     else
       send_file(options, plan, fingerprint, send)

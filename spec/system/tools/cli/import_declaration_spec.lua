@@ -102,6 +102,11 @@ describe("moonclave import", function()
     end
   end)
 
+  cluster.it("counts the times of Core Data from 2001", function()
+    says(0, "since 1970: at", events "(794059200.5); CREATE TABLE Z_METADATA (Z_VERSION)")
+    assert.same({ { at = NOON_MS + 500 } }, rows "SELECT at FROM events")
+  end)
+
   cluster.it("rejects a time in SQLite whose unit is unclear", function()
     says(1, "row 1 of events: column at: the unit of the time 20260301 is", events "(20260301)")
     says(1, "as earlier rows have milliseconds", events "(1772366400000), (1772366400)")

@@ -233,6 +233,9 @@ describe("an import", function()
       } do
         says(1, "the file has changed", import(name, changed, "--table=plain", from))
       end
+      if name ~= "f.export" then
+        says(1, "other flags", import(name, whole, "--table=plain", from, "--mode=mirror"))
+      end
       expect.exit(0, import(name, whole, "--table=plain", from))
       assert.equal(5000, value "SELECT count(*) AS v FROM plain")
     end)
