@@ -127,6 +127,11 @@ local function stop_halfway()
   local text = import('table = "users"', STOP)
   says("locks: the empty SQL table users", text)
   assert.same({ 4000, 0 }, { count "users", count_indexes() })
+  cluster.eventually("the import in `health`", function()
+    local report = select(2, run "health")
+    assert.not_matches("is being built", report)
+    return report:find "4002", report
+  end)
   assert.same(
     { "importing", "importing" },
     { add_user("m2", 1), post("command/leave?timeout=0.2", 3) }

@@ -567,6 +567,7 @@ void fsm_write_builds(const struct fsm *fsm, struct buffer *out)
     for (uint64_t i = 0; builds && i < state_count(builds); i++) {
         const struct state_key name = state_key_at(builds, i);
         const struct build build = decode(state_get(builds, name).string);
+        if (build.suspended) continue; /* Nothing builds it until the import continues. */
         mp_write_string(mp_put_pair(&all), name.string);
         struct mp_map map = mp_map_begin(out);
         mp_write_string(mp_put(&map, "offenders"), build.offenders);
