@@ -303,6 +303,14 @@ describe("a feed with deletions", function()
     end)
   end)
 
+  it("has no row type for the table of its deletions", function()
+    local machine = fsmcore.new()
+    assert.equal("ok", machine:restore_begin((fsmcore.bundle(write(feed())))))
+    local text = require("moonclave.cli.types.lua").source(machine)
+    assert.matches("app.rows.notes", text, 1, true)
+    assert.not_matches("deleted_", text)
+  end)
+
   it("rejects a declaration with which it could miss a deletion or keep too much", function()
     local function problem(declaration, level)
       local bundle = fsmcore.bundle { ["fsm.lua"] = APP:format(declaration) }

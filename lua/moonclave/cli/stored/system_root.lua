@@ -5,6 +5,7 @@
 -- replicated time in milliseconds at which the timer is due.
 local channel = require "moonclave.channel"
 local tree = require "moonclave.cli.stored.tree"
+local without_tombstones = require "moonclave.sandbox.schema".without_tombstones
 
 local M = {}
 
@@ -122,7 +123,7 @@ function M.overdue(machine, root, sql_tables, now_ms)
     end
   end
 
-  for name, declared in pairs(sql_tables) do
+  for name, declared in pairs(without_tombstones(sql_tables)) do
     for time_ms, index in tree.entries(machine, root, MARKS, name) do
       if time_ms - shift_ms + declared.keep_ms > now_ms then
         if rows[name] then rows[name].all = false end

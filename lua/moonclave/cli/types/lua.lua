@@ -3,6 +3,7 @@
 local is_review = require "moonclave.cli.stored.modules".is_review
 local names = require "moonclave.base.names"
 local types = require "moonclave.sandbox.types"
+local without_tombstones = require "moonclave.sandbox.schema".without_tombstones
 
 local M = {}
 
@@ -121,7 +122,7 @@ end
 function M.source(machine)
   local out = { HEAD }
   add_functions(out, machine)
-  add_rows(out, (machine:sql() or {}).tables or {})
+  add_rows(out, without_tombstones((machine:sql() or {}).tables or {}))
   return table.concat(out, "\n\n") .. "\n"
 end
 

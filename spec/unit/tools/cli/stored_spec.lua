@@ -70,6 +70,10 @@ describe("the reader of the system root #extra", function()
     assert.same({ {}, {} }, { early.timers, early.expiries })
     assert.same({ { [LONG] = 1 }, { [300] = 1 } }, { due.timers, due.expiries })
     assert.same({ 2, true }, { due.rows.t.index, due.rows.t.all })
+
+    local tables = machine:sql().tables
+    tables.t.deletions = {} -- The tombstones of a feed are not the app's rows.
+    assert.same({}, system_root.overdue(machine, machine:system_root(), tables, 4900).rows)
   end)
 
   it("notices an unfinished import", function()
