@@ -280,7 +280,8 @@ local function send(job, batch, first, last, cause)
   if not (DIVISIBLE[err.code] or rules.ADVICE[err.code] or is_written) then
     stop(job, err.code, err.message, number)
   end
-  if not cause or err.code ~= "missing_parent" or err.message == cause.err.message then
+  local is_separated = err.code == "missing_parent" or err.code == "has_children"
+  if not cause or not is_separated or err.message == cause.err.message then
     local where = first == last and job.plan.order:name(number)
       or places:span(number, batch.ends[last])
     cause = { err = err, where = where }

@@ -28,7 +28,8 @@ M.ADVICE = {
   missing_parent = ". Import its parent first, or remove the line" .. WITHOUT_RULE,
   has_children = ". Replacing a table deletes all its rows first, and an import does not "
     .. "cascade or set NULL: import both tables together, or "
-    .. "change or delete the referring rows first",
+    .. "change or delete the referring rows first. If the file has the row that they refer to, "
+    .. "the table is too large to replace while others refer to it: use --mode update",
 }
 
 -- `options` has name (of the file), places, schema, existing (existing.lua), batch_lines (the
