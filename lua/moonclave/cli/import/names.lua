@@ -63,21 +63,27 @@ end
 
 --- Returns a different valid name for each text. `Growth %` becomes growth_percent, `2019` becomes
 --- x2019, a second `Note` becomes note_2, and an empty third text becomes column_3. A text without
---- Latin letters gets a checksum, since a name for its position would match any such cell.
+--- Latin letters gets a checksum, since a name for its position would match any such cell. So do
+--- texts such as `Price $` and `Price €`, which another file may have in another order.
 ---@param texts string[]
 ---@return string[]
 function M.propose(texts)
-  local names, is_taken, counts = {}, {}, {}
+  local names, is_taken, counts, first_of, is_shared = {}, {}, {}, {}, {}
   for i, text in ipairs(texts) do
     local is_valid = text:find "^%l[%l%d_]*$" and #text <= NAME_BYTES_MAX and not RESERVED[text]
     if is_valid and not is_taken[text] then
       names[i], is_taken[text] = text, true
+    else
+      local stem = joined_words(text):sub(1, NAME_BYTES_MAX)
+      first_of[stem] = first_of[stem] or text:lower()
+      is_shared[stem] = is_shared[stem] or first_of[stem] ~= text:lower()
     end
   end
 
   for i, text in ipairs(texts) do
     local words = names[i] or joined_words(text)
-    if words == "" and text ~= "" then words = checked_name(text) end
+    local is_unclear = words == "" or is_shared[words:sub(1, NAME_BYTES_MAX)]
+    if is_unclear and text ~= "" then words = checked_name(text) end
     local stem = (words == "" and "column_" .. i or words):sub(1, NAME_BYTES_MAX)
     while not names[i] do
       counts[stem] = (counts[stem] or 0) + 1
@@ -159,8 +165,8 @@ function M.match(texts, declared, ignored, are_keys)
   end
   assign(function(text) return is_declared[text] end)
   assign(function(text) return is_declared[text:lower()] end)
+  assign(function(text) return is_declared[checked_name(text)] end)
   if are_keys then
-    assign(function(text) return is_declared[checked_name(text)] end)
     assign(function(text) return is_declared[M.propose({ text })[1]] end)
   else
     local proposed = M.propose(texts)

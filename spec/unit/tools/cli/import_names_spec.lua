@@ -28,8 +28,8 @@ describe("the names of an imported file", function()
       { "Année", "annee" },
       { "note", "note" },
       { "note", "note_2" },
-      { long .. "a", ("word_"):rep(12) .. "wor" },
-      { long .. "b", ("word_"):rep(12) .. "w_2" },
+      { long .. "a", ("word_"):rep(11) .. "w_689111" },
+      { long .. "b", ("word_"):rep(11) .. "w_689112" },
     }
     local texts, expected = {}, {}
     for i, case in ipairs(cases) do
@@ -37,6 +37,15 @@ describe("the names of an imported file", function()
     end
     assert.same(expected, names.propose(texts))
     assert.same({ expected, {} }, { names.match(texts, expected) })
+  end)
+
+  it("fill the same columns in any order if they differ only in signs", function()
+    local declared = names.propose { "Price $", "Price €" }
+    assert.same(
+      { declared[2], declared[1] },
+      (names.match({ "Price €", "Price $" }, declared))
+    )
+    assert.same({ declared[2] }, (names.match({ "Price €" }, declared)))
   end)
 
   it("prefer an exact match, and report the text that loses", function()
