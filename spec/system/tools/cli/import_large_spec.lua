@@ -83,11 +83,19 @@ end
 
 local function says(wanted, text) assert.matches(wanted, text, 1, true) end
 
-local function add_user(mail, team)
-  return post(
-    "command/add?timeout=0.2",
-    { into = "users", row = { id = 0, mail = mail, team = team } }
-  )
+local function user(mail, team)
+  return { into = "users", row = { id = 0, mail = mail, team = team } }
+end
+
+local function add_user(mail, team) return post("command/add", user(mail, team)) end
+
+-- A command waits for a locked table until its time ends, perhaps before the node has tried it.
+local function verify_locked(name, body)
+  local code = cluster.eventually("the node tries the command", function()
+    local outcome = post("command/" .. name .. "?timeout=0.2", body)
+    return outcome ~= "timeout" and outcome ~= "unavailable" and { outcome }
+  end)[1]
+  assert.equal("importing", code)
 end
 
 -- Line 2 is among the first that are sent.
@@ -132,10 +140,8 @@ local function stop_halfway()
     assert.not_matches("is being built", report)
     return report:find "4002", report
   end)
-  assert.same(
-    { "importing", "importing" },
-    { add_user("m2", 1), post("command/leave?timeout=0.2", 3) }
-  )
+  verify_locked("add", user("m2", 1))
+  verify_locked("leave", 3)
   return 'table = "users", from = ' .. text:match "%-%-from (%d+)"
 end
 
@@ -144,7 +150,7 @@ local function crash_halfway()
   c:kill(leader)
   if c.names[2] then c:leader(leader) end
   c:start(leader)
-  assert.equal("importing", add_user("m2", 1))
+  verify_locked("add", user("m2", 1))
   says("imported 5000 rows", import(options))
   verify_rules()
   verify_rows "users"
@@ -223,7 +229,7 @@ describe("a large import", function()
       expect.exit(0, run("import", "--abandon", "--yes"))
       verify_rules()
       expect.exit(0, run("restore", path "backup", "--yes"))
-      assert.equal("importing", add_user("m2", 1))
+      verify_locked("add", user("m2", 1))
     end
     says("imported 5000 rows", import 'table = "users", mode = "missing"')
     verify_rules()

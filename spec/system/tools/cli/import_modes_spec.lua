@@ -210,12 +210,11 @@ describe("an import", function()
   cluster.it("locks an empty table of the state while it adds keys", function()
     post "command/box"
     shell.write(path "keys", lines '{"path":["box","k%d"],"value":1}')
-    local code =
-      [[print(select(2, client:command("box", { key = "k4000" }, { timeout = 0.2 })).code)]]
-    assert.matches(
-      "^importing\n",
-      expect.exit(0, meddle("keys", nil, code)):match "%a+\nimported"
-    )
+    local code = [[local _, err
+      repeat _, err = client:command("box", { key = "k4000" }, { timeout = 0.2 })
+      until not err or err.code ~= "timeout" and err.code ~= "unavailable"
+      print(err and err.code)]]
+    assert.matches("importing\nimported", expect.exit(0, meddle("keys", nil, code)))
   end)
 
   for name, case in pairs {
