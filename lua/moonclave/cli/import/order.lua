@@ -96,6 +96,7 @@ end
 ---@param name string
 ---@param checker userdata|table
 ---@param rows string
+---@return nil
 function M:add(name, checker, rows)
   if self.table and self.table.name ~= name then self:flush() end
   local open = self.table

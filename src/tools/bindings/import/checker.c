@@ -477,7 +477,8 @@ static int writes(lua_State *L)
     struct cursor cursor = open_rows(L, 1);
     struct checker *checker = cursor.checker;
     const struct sql_table *table = checker->table;
-    const struct slice fields = lua_isnoneornil(L, 3) ? (struct slice){0} : push_encoded(L, 3);
+    struct slice fields = {0};
+    if (!lua_isnoneornil(L, 3)) fields = push_encoded(L, 3);
     struct buffer *out = &checker->key, *lists = &checker->stored;
     struct row row = {0};
     uint32_t count = 0;
