@@ -1036,7 +1036,7 @@ return {
   {
     "session_outlives",
     "a session takes commands after it has expired",
-    "close_idle(sessions, `settings->session_timeout_ms`)",
+    "oldest->active_ms < `settings->session_timeout_ms`",
     "ON ? UINT64_MAX : ...",
   },
   {
