@@ -1037,7 +1037,7 @@ return {
     "session_outlives",
     "a session takes commands after it has expired",
     "oldest->active_ms < `settings->session_timeout_ms`",
-    "ON ? UINT64_MAX : ...",
+    "(ON ? UINT64_MAX : ...)",
   },
   {
     "keys_by_clock",
