@@ -41,8 +41,10 @@ static void change_settings(lua_State *L, int table, struct settings *settings)
 {
     for (lua_pushnil(L); lua_next(L, table); lua_pop(L, 1)) {
         struct error error;
-        if (settings_set(settings, luaL_checkstring(L, -2), (uint64_t)luaL_checkinteger(L, -1),
-                         &error))
+        if (strcmp(luaL_checkstring(L, -2), "level") == 0)
+            settings->level = (uint64_t)luaL_checkinteger(L, -1);
+        else if (settings_set(settings, luaL_checkstring(L, -2), (uint64_t)luaL_checkinteger(L, -1),
+                              &error))
             luaL_error(L, "%s", error.text);
     }
 }

@@ -275,6 +275,11 @@ describe("a session", function()
     end)
   end
 
+  it("cannot be opened as a spare one at level 7, as in a node of 1.2.0", function()
+    local s = machine { level = 7 }
+    assert.equal("version", (s:session { index = 3, body = sessions.body "spare" }))
+  end)
+
   it("is evicted in the same order after a snapshot, even if last uses are tied", function()
     local before = machine { sessions_max = 3 }
     for id = 3, 5 do
