@@ -262,6 +262,21 @@ describe("every client library #extra", function()
     assert.equal(1, #proxy.requests)
   end)
 
+  scenario(
+    "asks again if a rejection is cut off, and returns the app's error #threads",
+    function(t)
+      local is_cut = false
+      local proxy <close> = support.proxy(c, function(_, forward)
+        local response = forward()
+        if is_cut then return response end
+        is_cut = true
+        return { status = response.status, cut = response.body:sub(1, 10) }
+      end)
+      local err = t.start("command", "reject", { code = "taken" }, nil, proxy.url):await "error"
+      assert.equal("taken", err.code)
+    end
+  )
+
   scenario("applies a command once although its responses are lost", function(t)
     local losses = {
       false,

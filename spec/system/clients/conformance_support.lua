@@ -116,8 +116,8 @@ end
 ---Starts a proxy for the leader. `requests` lists its requests, each with `path`, `headers`,
 ---`token` and `body`. on_request(request, forward) returns the response, false to close the
 ---connection, or nil to stay silent; forward() returns the node's response. The response
----{ cut = TEXT } breaks off after that text. `checks` counts the requests for /readyz, which get
----the status `readiness`, or no response if that is false. Close the result.
+---{ cut = TEXT, status } breaks off after that text. `checks` counts the requests for /readyz,
+---which get the status `readiness`, or no response if that is false. Close the result.
 function M.proxy(c, on_request)
   local listener, sockets, leader = uv.new_tcp(), {}, c:leader()
   local self = { requests = {}, connections = sockets, checks = 0, readiness = 200 }
@@ -141,9 +141,9 @@ function M.proxy(c, on_request)
     if response == false then return close(socket) end
     if not response or socket:is_closing() then return end
     if response.cut then
-      local format = "HTTP/1.1 200 X\r\ntransfer-encoding: chunked\r\n\r\n%x\r\n%s\r\n"
+      local format = "HTTP/1.1 %d X\r\ntransfer-encoding: chunked\r\n\r\n%x\r\n%s\r\n"
       return socket:write(
-        format:format(#response.cut, response.cut),
+        format:format(response.status or 200, #response.cut, response.cut),
         function() close(socket) end
       )
     end
