@@ -279,6 +279,46 @@ describe("check, for the prefix of a range,", function()
   )
 end)
 
+describe("check, for a function with ten times as many branches,", function()
+  -- Returns the instructions and the memory that the rules take, without those of the parser.
+  local function cost(branch, count)
+    local branches = {}
+    for i = 1, count do
+      branches[i] = branch:gsub("#", i)
+    end
+    local files = {
+      ["fsm.lua"] = "local function fits(x) if not x then return false end return x > 1 end "
+        .. ("return { commands = { c = function(s, a) local n = 0 %s end } }"):format(
+          table.concat(branches)
+        ),
+    }
+    findings_of(files, {})
+
+    collectgarbage "stop"
+    local ticks, before = 0, collectgarbage "count"
+    debug.sethook(function() ticks = ticks + 1 end, "", 1000)
+    findings_of(files, {})
+    debug.sethook()
+    local memory = collectgarbage "count" - before
+    collectgarbage "restart"
+    return ticks, memory
+  end
+
+  for title, branch in pairs {
+    ["writes"] = "if a.f# then s.t#[a.k] = a.f# end ",
+    ["early returns"] = "if a.f# then s.t[a.k#] = 1 return end ",
+    ["tests in a helper"] = "if fits(a.f#) then s.t[a.k#] = 1 end assert(a.g#) ",
+    ["a sum"] = "if a.f# then n = n + a.f# s.t[a.k#] = n end ",
+  } do
+    it("takes about ten times the instructions and the memory for " .. title, function()
+      local ticks, memory = cost(branch, 40)
+      local more_ticks, more_memory = cost(branch, 400)
+      assert.is_true(more_ticks < 14 * ticks, more_ticks / ticks)
+      assert.is_true(more_memory < 14 * memory, more_memory / memory)
+    end)
+  end
+end)
+
 describe("check, for the bounds of compound keys,", function()
   local function query(options, mark)
     return ("function q.x(s, a, ctx) return count(s.sales, { %s }) end %s"):format(

@@ -4,6 +4,7 @@
 -- An assignment is open until `expire` follows it. If it can still be open when its command
 -- succeeds, it is reported in two cases: it updates a key that may expire, or other code gives an
 -- expiry to every key that it stores there. A put into a table with optional expiries is neither.
+local maps = require "moonclave.cli.check.paths.maps"
 local paths = require "moonclave.cli.check.paths.path"
 local values = require "moonclave.cli.check.paths.values"
 
@@ -55,7 +56,7 @@ return function()
   local rule, writes, expiries, lists, counters = {}, {}, {}, {}, {}
 
   function rule.assign(site, target, value)
-    local base, key, had = target[1], target[2], site.path.facts[target]
+    local base, key, had = target[1], target[2], maps.get(site.path.facts, target)
     values.has(key, function(part)
       if part.kind == "#" and part[1] == base then table.insert(lists, base) end
     end)
@@ -63,10 +64,11 @@ return function()
     if value.kind == "+" and key.constant then counters[place_of(target)] = true end
 
     local write = { site = site, target = target, tested = site.path.tested }
+    write.place, write.table_place = place_of(target), place_of(base)
     write.is_update = had or reads(value, target)
     write.is_new = had == false or base.fields ~= nil
     table.insert(writes, write)
-    site.path.marks[write] = true
+    paths.set(site.path, "marks", write, true)
   end
 
   function rule.call(site, name, arguments)
@@ -76,23 +78,20 @@ return function()
     local place, table_place = place_of(target), place_of(arguments[1])
     if time ~= values.NIL then table.insert(expiries, { site = site, target = target }) end
 
-    for write in pairs(site.path.marks) do
-      local written = write.target and place_of(write.target)
-      local is_any = place == ("%s[*]"):format(table_place)
+    local is_any = place == ("%s[*]"):format(table_place)
+    maps.each(site.path.marks, function(write)
       if
-        written and (written == place or is_any and place_of(write.target[1]) == table_place)
+        write.place and (write.place == place or is_any and write.table_place == table_place)
       then
-        site.path.marks[write] = nil
+        paths.set(site.path, "marks", write, nil)
         write.is_chosen = write.is_chosen or not depends_on_key(site.path, write)
         write.expires = time and not paths.may_be_nil(site.path, time)
       end
-    end
+    end)
   end
 
   function rule.succeed(path)
-    for write in pairs(path.marks) do
-      write.is_open = true
-    end
+    maps.each(path.marks, function(write) write.is_open = true end)
   end
 
   local function is_unique(part)
@@ -114,12 +113,10 @@ return function()
     end
 
     for _, write in ipairs(writes) do
-      if write.expires and not write.is_open then
-        always_expires[place_of(write.target)] = true
-      end
+      if write.expires and not write.is_open then always_expires[write.place] = true end
     end
     for _, write in ipairs(writes) do
-      local place = place_of(write.target)
+      local place = write.place
       local replaces = always_expires[place] and not values.has(write.target[2], is_unique)
       local is_stated = write.is_chosen or write.is_new or write.site.is_migration
       if

@@ -1,5 +1,6 @@
 -- Finds two limits of a rate limiter that have the same name and different windows. A name has only
 -- one window, so the longer limit would never be reached.
+local maps = require "moonclave.cli.check.paths.maps"
 local paths = require "moonclave.cli.check.paths.path"
 local values = require "moonclave.cli.check.paths.values"
 
@@ -18,10 +19,9 @@ end
 
 -- Returns true if two limits are in opposite branches, for example one for each plan.
 local function are_exclusive(a, b)
-  for condition, outcome in pairs(a.facts) do
-    if b.facts[condition] == not outcome then return true end
-  end
-  return false
+  local differ = false
+  maps.join(a.facts, b.facts, function() differ = true end)
+  return differ
 end
 
 -- Computed windows may well be equal, unless one command takes both.
@@ -30,7 +30,7 @@ local function conflict(later, earlier)
   return later.module == earlier.module
     and later.name == earlier.name
     and later.window ~= earlier.window
-    and (are_constant or later.path.marks[earlier])
+    and (are_constant or maps.get(later.path.marks, earlier))
     and not are_exclusive(later.path, earlier.path)
 end
 
@@ -50,7 +50,8 @@ return function(served)
     local window = values.field(arguments, "window_ms") or WINDOW_DEFAULT
     if not (limiters[command] and name) then return end
     local take = { site = site, module = limiters[command], name = name, window = window }
-    take.path, site.path.marks[take] = paths.copy(site.path), true
+    take.path = paths.copy(site.path)
+    paths.set(site.path, "marks", take, true)
     table.insert(takes, take)
   end
 

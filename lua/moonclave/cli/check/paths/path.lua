@@ -1,57 +1,65 @@
 -- What is known at one point of a command: which conditions hold, and what its variables contain.
 -- A path is copied where the code branches, and two paths are joined where the branches meet.
 local collections = require "moonclave.base.collections"
+local maps = require "moonclave.cli.check.paths.maps"
 local values = require "moonclave.cli.check.paths.values"
 
 local M = {}
 
 local CONVERSIONS = collections.set { "math.tointeger", "math.type", "tonumber" }
 
+---The first three fields are those of maps.lua.
 ---@class moonclave.cli.check.path
----@field facts table<moonclave.cli.check.value, boolean>  whether a value counts as true
----@field variables table<table, moonclave.cli.check.value>  of the locals that are assigned again
----@field marks table<table, true>  for the rules; a join keeps the marks of both paths
----@field tested? table  the last `if` that the path depends on, as { condition, earlier }
+---@field facts table  whether a value counts as true
+---@field variables table  the values of the locals that are assigned again
+---@field marks table  a set for the rules; a join keeps the marks of both paths
+---@field tested? table  the last `if` that the path depends on, as { condition, earlier, depth }
 ---@field declared? table  the declared arguments of the running command or query
 
 ---@param path moonclave.cli.check.path
 ---@return moonclave.cli.check.path
-function M.copy(path)
-  return {
-    facts = collections.merge({}, path.facts),
-    variables = collections.merge({}, path.variables),
-    marks = collections.merge({}, path.marks),
-    declared = path.declared,
-    tested = path.tested,
-  }
-end
+function M.copy(path) return collections.merge({}, path) end
+
+---Changes one key in one of the path's maps.
+---@param path moonclave.cli.check.path
+---@param field "facts"|"variables"|"marks"
+---@param key table
+---@param value any
+function M.set(path, field, key, value) path[field] = maps.with(path[field], key, value) end
 
 local function shared_test(a, b)
-  local of_a = {}
-  while a do
-    of_a[a], a = true, a.earlier
-  end
-  while b and not of_a[b] do
-    b = b.earlier
-  end
-  return b
+  if a == b or not (a and b) then return b and a end
+  if a.depth > b.depth then return shared_test(a.earlier, b) end
+  return shared_test(a, b.earlier)
 end
 
----Joins `b` into `a`. A nil path is one that never gets here.
+local function first(value) return value end
+
+---Returns what is known where two paths meet. A nil path is one that never gets there.
 ---@param a moonclave.cli.check.path?
 ---@param b moonclave.cli.check.path?
 ---@return moonclave.cli.check.path?
 function M.join(a, b)
   if not (a and b) then return a or b end
-  for value, is_true in pairs(a.facts) do
-    if b.facts[value] ~= is_true then a.facts[value] = nil end
+  return {
+    facts = maps.join(a.facts, b.facts),
+    variables = maps.join(a.variables, b.variables, values.choice),
+    marks = maps.join(a.marks, b.marks, first),
+    tested = shared_test(a.tested, b.tested),
+    declared = a.declared or b.declared,
+  }
+end
+
+---Joins a list of paths, and `last`. It begins at the end, because each path has usually branched
+---off shortly before the next one, and a join of similar paths is cheap.
+---@param list moonclave.cli.check.path[]
+---@param last moonclave.cli.check.path?
+---@return moonclave.cli.check.path?
+function M.join_all(list, last)
+  for i = #list, 1, -1 do
+    last = M.join(list[i], last)
   end
-  for variable, value in pairs(b.variables) do
-    a.variables[variable] = values.choice(a.variables[variable], value)
-  end
-  collections.merge(a.marks, b.marks)
-  a.tested, a.declared = shared_test(a.tested, b.tested), a.declared or b.declared
-  return a
+  return last
 end
 
 ---Returns whether a value counts as true, or nil if that is not known.
@@ -60,7 +68,7 @@ end
 ---@return boolean?
 function M.truth(path, value)
   if value.kind == "constant" then return not not value.constant end
-  return value.kind == "table" or value.kind == "function" or path.facts[value]
+  return value.kind == "table" or value.kind == "function" or maps.get(path.facts, value)
 end
 
 local function assume_equality(path, a, b, are_equal)
@@ -75,17 +83,14 @@ end
 
 -- Notes the facts on which all those `return`s agree that can have given a result this outcome.
 local function assume_cases(path, cases, is_true)
-  local common
+  local possible = {}
   for _, case in ipairs(cases) do
     if M.truth(case.path, case.value) ~= not is_true then
-      local one = M.copy(case.path)
-      M.assume(one, case.value, is_true)
-      common = M.join(common, one)
+      table.insert(possible, M.copy(case.path))
+      M.assume(possible[#possible], case.value, is_true)
     end
   end
-  for value, fact in pairs(common and common.facts or {}) do
-    if path.facts[value] == nil then path.facts[value] = fact end
-  end
+  path.facts = maps.join(path.facts, (M.join_all(possible) or path).facts, first)
 end
 
 ---Notes that a value counts as true or as false, and what follows from that.
@@ -93,8 +98,8 @@ end
 ---@param value moonclave.cli.check.value
 ---@param is_true boolean
 function M.assume(path, value, is_true)
-  if path.facts[value] == is_true then return end
-  path.facts[value] = is_true
+  if maps.get(path.facts, value) == is_true then return end
+  M.set(path, "facts", value, is_true)
   local kind, a, b = value.kind, value[1], value[2]
   if value.cases then
     local cases = value.cases
@@ -135,7 +140,7 @@ function M.results_of(returns)
     if result ~= cases[1].value and result ~= cases[#cases].value then
       result.cases = cases
       for _, case in ipairs(cases) do
-        case.path.facts[result] = M.truth(case.path, case.value)
+        M.set(case.path, "facts", result, M.truth(case.path, case.value))
       end
     end
   end
@@ -158,7 +163,7 @@ end
 ---@return boolean
 function M.may_be_nil(path, value, seen)
   seen = seen or {}
-  if path.facts[value] or seen[value] then return false end
+  if maps.get(path.facts, value) or seen[value] then return false end
   seen[value] = true
   local kind, a, b = value.kind, value[1], value[2]
   if kind == "or" then return M.may_be_nil(path, b, seen) end

@@ -4,6 +4,8 @@
 --
 -- None of the app's code is executed. The runner does not follow metatables, recursion or the code
 -- of rocks, and a value that it cannot follow causes no finding.
+local collections = require "moonclave.base.collections"
+local maps = require "moonclave.cli.check.paths.maps"
 local paths = require "moonclave.cli.check.paths.path"
 local values = require "moonclave.cli.check.paths.values"
 
@@ -13,6 +15,8 @@ local NIL, constant, formula, nth = values.NIL, values.constant, values.formula,
 local STEPS_MAX = 20000 -- After so many expressions, a command's further calls are not followed.
 -- With a longer table, or after more steps, one round of a loop stands for all.
 local ITEMS_MAX, ROUNDS_STEPS_MAX = 16, 2000
+-- A variable with a deeper formula counts as unknown, because the rules walk a formula at each use.
+local DEPTH_MAX = 64
 local WORDS = { ["nil"] = NIL, ["true"] = constant(true), ["false"] = constant(false) }
 local ACCEPT_NIL = { ["not"] = true, ["=="] = true, ["~="] = true }
 local PROTECTORS = { pcall = 2, xpcall = 3, ["moonclave.try"] = 2 } -- where the arguments begin
@@ -34,7 +38,9 @@ local evaluate, run_body
 local function declare(run, variable, value)
   local cell = { value = value or NIL }
   run.frame.locals[variable] = cell
-  if variable.assigned[1] and run.path then run.path.variables[cell] = cell.value end
+  if variable.assigned[1] and run.path then
+    paths.set(run.path, "variables", cell, cell.value)
+  end
 end
 
 ---Runs a function of the app, and returns its results.
@@ -59,7 +65,9 @@ function M.invoke(run, callee, arguments)
 
   run_body(run, node.body)
   run_body(run, { { kind = "return", values = {} } })
-  run.frame, run.path, run.is_running[node] = outer, frame.returned, false
+  run.frame, run.is_running[node] = outer, false
+  run.path = paths.join_all(collections.pluck(frame.returns, "path"))
+  run.path = run.path and paths.copy(run.path) -- The results keep the paths of their `return`s.
   return paths.results_of(frame.returns)
 end
 
@@ -159,7 +167,8 @@ end
 function expression.name(run, node)
   if not node.variable then return formula("global", constant(node.name)) end
   local cell = run.frame.locals[node.variable]
-  return cell and (run.path and run.path.variables[cell] or cell.value) or values.unknown()
+  local value = cell and (run.path and maps.get(run.path.variables, cell) or cell.value)
+  return value and (value.depth or 0) <= DEPTH_MAX and value or values.unknown()
 end
 
 local function base_and_key(run, node)
@@ -249,8 +258,10 @@ local function assign_field(run, node, value)
   run.tell("assign", node, target, value)
   if base.fields then store(run, base, key, value) end
   note_home(target, value)
-  run.path.facts[target] = value ~= NIL
-  if value ~= NIL and paths.may_be_nil(run.path, value) then run.path.facts[target] = nil end
+  paths.set(run.path, "facts", target, value ~= NIL)
+  if value ~= NIL and paths.may_be_nil(run.path, value) then
+    paths.set(run.path, "facts", target, nil)
+  end
 end
 
 function statement.assign(run, node)
@@ -261,16 +272,15 @@ function statement.assign(run, node)
       assign_field(run, target, nth(list, i))
     elseif cell and run.path then
       cell.value = nth(list, i)
-      run.path.variables[cell] = cell.value
+      paths.set(run.path, "variables", cell, cell.value)
     end
   end
 end
 
 statement["return"] = function(run, node)
-  local list, frame = evaluate_all(run, node.values), run.frame
-  if not run.path then return end
-  table.insert(frame.returns, { values = list, path = paths.copy(run.path) })
-  frame.returned, run.path = paths.join(frame.returned, run.path), nil
+  local list = evaluate_all(run, node.values)
+  if run.path then table.insert(run.frame.returns, { values = list, path = run.path }) end
+  run.path = nil
 end
 
 -- The state and the rows may have changed since an earlier test, but the request has not.
@@ -288,25 +298,26 @@ end
 -- A constant decides nothing, so that a helper's `if ttl` counts as a choice for all its callers.
 local function where(path, condition, outcome)
   if condition.kind == "not" then return where(path, condition[1], not outcome) end
-  if path.facts[condition] == not outcome and condition.kind ~= "constant" then
+  if maps.get(path.facts, condition) == not outcome and condition.kind ~= "constant" then
     if is_of_request(condition) then return nil end
   end
   path = paths.copy(path)
   paths.assume(path, condition, outcome)
-  path.tested = { condition = condition, earlier = path.tested }
+  local depth = path.tested and path.tested.depth + 1 or 1
+  path.tested = { condition = condition, earlier = path.tested, depth = depth }
   return path
 end
 
 statement["if"] = function(run, node)
-  local after
+  local ends = {}
   for _, branch in ipairs(node.branches) do
     local condition = branch.condition and evaluate(run, branch.condition)
     local otherwise = run.path and condition and where(run.path, condition, false)
     if run.path and condition then run.path = where(run.path, condition, true) end
     run_body(run, branch.body)
-    after, run.path = paths.join(after, run.path), otherwise
+    ends[#ends + 1], run.path = run.path, otherwise
   end
-  run.path = paths.join(after, run.path)
+  run.path = paths.join_all(ends, run.path)
 end
 
 -- Runs the body of a loop once. The marks are those after the body, because a second loop often
@@ -320,7 +331,7 @@ local function iterate(run, node, condition)
   run_body(run, node.body)
   if node.kind == "repeat" then evaluate(run, node.condition) end
 
-  local after = paths.join(run.path, frame.loop.left)
+  local after = paths.join(run.path, paths.join_all(frame.loop))
   if after then before.marks = {} end
   frame.loop, run.path = outer, paths.join(before, after)
 end
@@ -357,7 +368,7 @@ statement["do"] = function(run, node) run_body(run, node.body) end
 -- A `goto` nearly always goes to the end of a loop's body.
 statement["goto"] = function(run)
   local loop = run.frame.loop or {}
-  loop.left, run.path = paths.join(loop.left, run.path), nil
+  loop[#loop + 1], run.path = run.path, nil
 end
 statement["break"] = statement["goto"]
 

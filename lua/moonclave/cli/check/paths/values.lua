@@ -7,6 +7,7 @@ local M = {}
 ---@field kind string  "constant", "table", "function", "unknown", or the operator of a formula: one
 ---  of Lua's, or "index", "call", "choice" (any of the operands) or "global"
 ---@field constant? any
+---@field depth? integer  of a formula: how deeply its operands are nested
 ---@field fields? table<moonclave.cli.check.value, moonclave.cli.check.value>  of a table
 ---@field keys? moonclave.cli.check.value[]  of a table, in the order of their first assignment
 ---@field home? moonclave.cli.check.value  where a table is stored
@@ -32,7 +33,10 @@ end
 ---@return moonclave.cli.check.value
 function M.formula(kind, ...)
   local text = kind .. (" %p"):rep(select("#", ...)):format(...)
-  local found = known[text] or { kind = kind, ... }
+  local found = known[text] or { kind = kind, depth = 1, ... }
+  for _, operand in ipairs(found) do
+    found.depth = math.max(found.depth, (operand.depth or 0) + 1)
+  end
   known[text] = found
   return found
 end
