@@ -228,6 +228,13 @@ describe("check, for the prefix of a range,", function()
         OPTIONAL
       ),
       ["an index"] = query [[ctx.sql.range("notes.by_owner", { tag = "a", user = me(ctx) }) --!]],
+      ["a caller that a local makes nil"] = query(
+        "local id = ctx.user and ctx.user.id or nil " .. read "id" .. " --!"
+      ),
+      ["a lookup that a helper makes nil"] = query(
+        "local function id() return s.tokens[a.token] or nil end " .. read "id()" .. " --!"
+      ),
+      ["a filter without `or nil`"] = query [[count(s.notes, { prefix = a.tag and key(a.tag) }) --!]],
       ["a range of the state"] = query [[range(s.notes, { prefix = ctx.user and key(ctx.user.id) }) --!]],
       ["a count of the state"] = query [[local options = { prefix = me(ctx) } count(s.notes, options) --!]],
     },
@@ -274,6 +281,21 @@ describe("check, for the prefix of a range,", function()
       ["the option `column`"] = query [[ctx.sql.range("notes", { tenant = "t", user = me(ctx) }, { column = "n" })]],
       ["a single column, which raises for nil"] = query [[ctx.sql.range("notes", { tenant = a.tenant })]],
       ["a prefix that the client chooses"] = query [[range(s.notes, { prefix = a.prefix })]],
+      ["`or nil` after a key"] = query [[range(s.notes, { prefix = a.tag and key(a.tag) or nil })]],
+      ["`or nil` after a path"] = query [[count(s.notes, { prefix = #a.path > 0 and key(table.unpack(a.path)) or nil })]],
+      ["`or nil` after a text"] = query [[range(s.notes, { prefix = a.dir and a.dir .. "/" or nil })]],
+      ["`or nil` in parentheses"] = query [[range(s.notes, { prefix = (me(ctx) or nil) })]],
+      ["`or nil` for an admin"] = query(read "not ctx.user.is_admin and ctx.user.id or nil"),
+      ["`or nil` for a column"] = query(read "a.user or nil", OPTIONAL),
+      ["`or nil` in an assignment"] = query [[local options = { limit = 9 }
+      options.prefix = s.folders[a.folder] or nil range(s.notes, options)]],
+      ["`or nil` in a local"] = query(
+        "local user = a.user ~= '' and a.user or nil " .. read "user"
+      ),
+      ["`or nil` in a helper"] = query [[local function under(tag) return tag and key(tag) or nil end
+      range(s.notes, { prefix = under(a.tag) })]],
+      ["`or nil` after a constant"] = query [[local function list(is_own)
+      return range(s.notes, { prefix = is_own and key(ctx.user.id) or nil }) end list(false)]],
       ["a stated empty prefix"] = query [[range(s.notes, { prefix = a.tag and key(a.tag) or "" })]],
     }
   )

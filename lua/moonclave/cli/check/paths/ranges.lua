@@ -7,9 +7,9 @@ local field = values.field
 local BEYOND_TEXTS = { ["~"] = true, ["255"] = true, xff = true, xFF = true }
 local COLUMN = "`%s` can be nil in this prefix, and the range would then read the rows of every "
   .. "`%s`: reject the call first, as with `assert(value)`, or declare the argument as required. "
-  .. "If the column is an optional filter, add it to the prefix in an `if`"
+  .. "If the column is an optional filter, write `or nil` after its value"
 local PREFIX = "this `prefix` can be nil, and `%s` would then read all of %s: reject the call "
-  .. 'first, as with `assert(value)`. If that is intended, write `prefix = value or ""`'
+  .. "first, as with `assert(value)`. If that is intended, write `prefix = value or nil`"
 local BOUNDS = {
   to = "`to` has fewer parts than the keys of %s, so it misses the keys that begin with it: to "
     .. 'include them, write `key(n + 1)` or `key(n) .. "\\255"`. To leave them out, write '
@@ -18,10 +18,21 @@ local BOUNDS = {
     .. 'with it: pass the whole last key, or write `key(n) .. "\\255"`',
 }
 
--- Returns true if the field of a table can be nil both where it was set and here.
+local function is_not_clients(part) return part == values.CONTEXT or part == values.STATE end
+
+-- Returns true for an optional filter that ends with `or nil` in a variable or in a helper. A
+-- lookup of the caller is often written like that too, and says nothing about the range.
+local function is_optional_filter(value)
+  return value.kind == "or" and value[2] == values.NIL and not values.has(value, is_not_clients)
+end
+
+-- Returns true if the field of a table can be nil by mistake, both where it was set and here.
 local function may_lack(path, options, name)
   local value = field(options, name)
-  return value and options.may_lack[values.constant(name)] and paths.may_be_nil(path, value)
+  return value
+    and options.may_lack[values.constant(name)]
+    and paths.may_be_nil(path, value)
+    and not is_optional_filter(value)
 end
 
 -- ---- SQL tables ----

@@ -122,10 +122,15 @@ end
 
 -- ---- expressions ----
 
-local function store(run, base, key, value)
+-- `node` is the value's expression. One that ends with `or nil` leaves the field out on purpose.
+local function store(run, base, key, value, node)
   if not base.fields[key] then table.insert(base.keys, key) end
   base.fields[key] = value
-  base.may_lack[key] = run.path and paths.may_be_nil(run.path, value)
+  while node and node.operand and not node.operator do
+    node = node.operand
+  end
+  local is_stated = node and node.operator == "or" and node.right.word == "nil"
+  base.may_lack[key] = not is_stated and run.path and paths.may_be_nil(run.path, value)
 end
 
 local function note_home(target, value)
@@ -204,7 +209,7 @@ function expression.table(run, node)
   for _, item in ipairs(node.items) do
     count = count + (names[item] and 0 or 1)
     local key, value = constant(names[item] or count), evaluate(run, item)
-    store(run, built, key, value)
+    store(run, built, key, value, item)
     note_home(formula("index", built, key), value)
   end
   return built
@@ -251,12 +256,12 @@ statement["local"] = function(run, node)
   end
 end
 
-local function assign_field(run, node, value)
+local function assign_field(run, node, value, source)
   local base, key = base_and_key(run, node)
   if not run.path then return end
   local target = formula("index", base, key)
   run.tell("assign", node, target, value)
-  if base.fields then store(run, base, key, value) end
+  if base.fields then store(run, base, key, value, source) end
   note_home(target, value)
   paths.set(run.path, "facts", target, value ~= NIL)
   if value ~= NIL and paths.may_be_nil(run.path, value) then
@@ -269,7 +274,7 @@ function statement.assign(run, node)
   for i, target in ipairs(node.targets) do
     local cell = target.variable and run.frame.locals[target.variable]
     if target.kind == "index" then
-      assign_field(run, target, nth(list, i))
+      assign_field(run, target, nth(list, i), node.values[i])
     elseif cell and run.path then
       cell.value = nth(list, i)
       paths.set(run.path, "variables", cell, cell.value)
