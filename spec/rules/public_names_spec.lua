@@ -129,7 +129,8 @@ local function existing()
   for _, field in ipairs { "try", "at", "after", "every", "sql" } do
     app.ctx[field] = nil
   end
-  app.own.sql, app.own.declare = nil, nil -- They are fields of moonclave.state_machine.
+  -- These are fields of moonclave.state_machine.
+  app.own.sql, app.own.declare, app.own.invariants = nil, nil, nil
 
   local node = api_node.new(HANDLER)
   local api = node.answers[node:request "GET /"].value

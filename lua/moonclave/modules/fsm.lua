@@ -10,6 +10,7 @@ local next = next -- fsm.lua may replace this global before the app is assembled
 
 local VERSIONS = "_modules" -- the key of the state under which each module's version is kept
 local REVIEW = "_review" -- the internal query through which the tools call a module's `review`
+local INVARIANTS_LEVEL = 8
 
 local FIELDS = {
   api = "string",
@@ -22,6 +23,7 @@ local FIELDS = {
   health = "function",
   importable = "table",
   init = "function",
+  invariants = "table",
   kind = "string",
   level = "integer",
   migrate = "function",
@@ -38,6 +40,17 @@ local FIELDS = {
 local FAILURES_FUNCTIONS = { "items", "describe", "retry", "dismiss" }
 
 local function fail(format, ...) error(format:format(...), 0) end
+
+local function require_level(subject, needed, level)
+  if needed <= level then return end
+  fail(
+    "%s needs level %d, but the cluster runs level %d: upgrade all nodes, and run `moonclave "
+      .. "upgrade finalize`",
+    subject,
+    needed,
+    level
+  )
+end
 
 local function is_rejection(err)
   return type(err) == "table" and (type(err.code) == "string" or type(err.status) == "number")
@@ -525,7 +538,7 @@ end
 -- Returns a module's SELECT with the full names of its tables, and with a check that gets the
 -- module's state. Mistakes are left to sandbox/schema.lua.
 local function mounted_select(mount, declared)
-  local name, ctx, tables = mount.name, mount.ctx, mount.module.sql.tables or {}
+  local name, ctx, tables = mount.name, mount.ctx, (mount.module.sql or {}).tables or {}
   local function full_name(table) return tables[table] and name .. "_" .. table end
   if type(declared) == "string" then return (declared:gsub("{([%w_]+)}", full_name)) end
   if type(declared) ~= "table" then return declared end
@@ -537,6 +550,16 @@ local function mounted_select(mount, declared)
     function mounted.check(state, arguments) return check(state[name], arguments, ctx) end
   end
   return mounted
+end
+
+-- The host takes the invariants from app.sql, and sandbox/schema.lua checks them further.
+local function add_invariant(app, name, statement, level)
+  if type(statement) ~= "string" then
+    fail("fsm.lua: invariants.%s must be a SELECT: a function belongs in sim.lua", name)
+  end
+  require_level(("the invariant %s"):format(name), INVARIANTS_LEVEL, level)
+  app.sql = app.sql or {}
+  claim(app.sql, "invariants", name, statement)
 end
 
 local function add_sql(app, mount)
@@ -552,7 +575,7 @@ end
 
 -- `wrapped` maps each wrapper to the module's own function, so that help is taken from the module's
 -- source. `owners` maps the full name of each command and query to the module's name.
-local function add_module(app, mount, wrapped, owners)
+local function add_module(app, mount, wrapped, owners, level)
   local name, module, ctx = mount.name, mount.module, mount.ctx
   for _, field in ipairs { "commands", "queries" } do
     for own, body in pairs(module[field] or {}) do
@@ -577,6 +600,9 @@ local function add_module(app, mount, wrapped, owners)
   end
 
   if module.sql then add_sql(app, mount) end
+  for own, statement in pairs(module.invariants or {}) do
+    add_invariant(app, name .. "." .. own, mounted_select(mount, statement), level)
+  end
 end
 
 -- Returns the health function of a module that has `failures`, but no such function of its own.
@@ -647,17 +673,6 @@ local function describe(mounts)
   return about
 end
 
-local function check_level(mount, level)
-  if not mount.module.level or mount.module.level <= level then return end
-  fail(
-    "fsm.use: with these options, the module %s needs level %d, but the cluster runs level %d: "
-      .. "upgrade all nodes, and run `moonclave upgrade finalize`",
-    mount.name,
-    mount.module.level,
-    level
-  )
-end
-
 -- Returns fsm.expected_errors as a set. The host reports a list that is not valid.
 local function expected_errors_of(app, mounts)
   local names = {}
@@ -676,7 +691,7 @@ local function expected_errors_of(app, mounts)
   return names
 end
 
--- ---- fsm.sql ----
+-- ---- fsm.sql and fsm.invariants ----
 
 -- Returns true if `sql` declares nothing. Mistakes in it are left to sandbox/schema.lua.
 local function is_empty_sql(sql)
@@ -698,6 +713,15 @@ local function check_replacement(old, new)
           .. "add each entry by itself, as in fsm.sql.%s.NAME = ..."
         error(message:format(field, name, field), 3)
       end
+    end
+  end
+end
+
+local function check_invariants(old, new)
+  if type(new) ~= "table" then error("fsm.invariants must be a table of SELECTs", 3) end
+  for name, statement in pairs(old) do
+    if new[name] ~= statement then
+      error(("this assignment would discard fsm.invariants.%s"):format(name), 3)
     end
   end
 end
@@ -811,14 +835,8 @@ end
 
 -- Adds the SELECT and the index of a feed to the app, and its cursor to its declaration.
 local function add_feed(app, name, feed, level)
-  if feed.deletions and level < DELETIONS_LEVEL then
-    fail(
-      "the feed %s: deletions = true needs level %d, but the cluster runs level %d: upgrade all "
-        .. "nodes, and run `moonclave upgrade finalize`",
-      name,
-      DELETIONS_LEVEL,
-      level
-    )
+  if feed.deletions then
+    require_level(("the feed %s: deletions = true"):format(name), DELETIONS_LEVEL, level)
   end
   local declared = app.sql and app.sql.tables and app.sql.tables[feed.table]
   if not declared then fail("the feed %s: fsm.sql has no table %s", name, feed.table) end
@@ -982,17 +1000,22 @@ return function(app)
     feeds[name] = options
   end
 
-  -- fsm.sql and fsm.declare stay outside the app's table while fsm.lua loads, so that each
-  -- assignment is seen.
+  -- fsm.sql, fsm.invariants and fsm.declare stay outside the app's table while fsm.lua loads, so
+  -- that each assignment is seen.
   local inherited = { use = use, feed = feed, sql = app.sql or { tables = {}, queries = {} } }
   local metatable = { __index = setmetatable(inherited, { __index = calls }) }
   local declarations = app.declare or {}
   check_declare({}, declarations)
   inherited.declare, app.declare, app.sql = guarded(declarations), nil, nil
+  inherited.invariants, app.invariants = app.invariants or {}, nil
+  check_invariants({}, inherited.invariants)
   function metatable.__newindex(_, field, value)
     if field == "sql" then
       check_replacement(inherited.sql, value)
       inherited.sql = value
+    elseif field == "invariants" then
+      check_invariants(inherited.invariants, value)
+      inherited.invariants = value
     elseif field ~= "declare" then
       rawset(app, field, value)
     elseif value ~= inherited.declare then
@@ -1033,14 +1056,15 @@ return function(app)
     end
 
     for _, mount in ipairs(mounts) do
-      check_level(mount, level)
+      local subject = "fsm.use: with these options, the module " .. mount.name
+      require_level(subject, mount.module.level or level, level)
       check_handle(mount)
       -- The ctx.downtime of a module includes the time for which it was dormant.
       mount.ctx = context_of(mount, calls, module_context(mount.name))
       mount.ctx.error_kind, mount.ctx.is_expected = error_kind, is_expected
       mount.ctx._attempt, mount.ctx._owner_of = attempt, owner_of
       mount.ctx._options_of, mount.ctx._running_schedule = options_of, running_schedule
-      add_module(app, mount, assembly, host.owners)
+      add_module(app, mount, assembly, host.owners, level)
       for own, check in pairs(mount.module.checks or {}) do
         host.checks[mount.name .. "." .. own] = check
       end
@@ -1049,6 +1073,10 @@ return function(app)
     for name, options in pairs(feeds) do
       add_feed(app, name, options, level)
     end
+    for name, statement in pairs(inherited.invariants) do
+      add_invariant(app, name, statement, level)
+    end
+    inherited.invariants = nil
 
     host.ctx, host.prepare, host.read_only = ctx, prepare, read_only
     host.declare, host.check_result = app.declare, check_result

@@ -23,6 +23,7 @@
 ---  error for any other option.
 ---@field sql? moonclave.sql Declares [SQL tables](sql.md), like `fsm.sql`. A table named `log` is
 ---  created as `NAME_log`, and the module's SELECTs refer to it as `{log}`.
+---@field invariants? table<string, string> Unstable. [Invariants](sql.md#invariants) of its tables.
 ---@field failures? moonclave.module.failures Unstable. Lists the module's [failed
 ---  work](module-commands.md#failed-work-of-a-module).
 ---@field review? fun(state: table, occasion: moonclave.module.occasion, ctx: table): table?

@@ -20,8 +20,9 @@ local TOKENS = {
   { "^." },
 }
 
--- Returns a list of { kind, source, text }, without spaces and comments. `source` is the whole
--- token. Words, quoted names and parameters also have a `text`, which is without quotes.
+-- Returns a list of { kind, source, text, last }, without spaces and comments. `source` is the
+-- whole token, and `last` the position of its last byte. Words, quoted names and parameters also
+-- have a `text`, which is without quotes.
 return function(statement)
   local tokens, at = {}, 1
   while at <= #statement do
@@ -30,7 +31,8 @@ return function(statement)
       if last then
         if token[2] ~= "" then
           local source = statement:sub(at, last)
-          tokens[#tokens + 1] = { kind = token[2] or source, source = source, text = text }
+          tokens[#tokens + 1] =
+            { kind = token[2] or source, source = source, text = text, last = last }
         end
         at = last + 1
         break

@@ -23,14 +23,33 @@ struct select_check {
     void *context;
 };
 
-enum error_code select_check_run(struct slice declared, enum forbidden_calls calls,
-                                 struct error *error)
+/* `place` is the name that fsm.lua has for the map `statements`. */
+static enum error_code prepare_all(struct slice schema, const char *place,
+                                   struct mp_reader statements, enum forbidden_calls calls,
+                                   struct error *error)
 {
     struct buffer plan = {0};
-    struct slice schema, name, sql;
+    struct slice name, sql;
     struct error why;
     enum error_code code = ERROR_OK;
 
+    while (code == ERROR_OK && mp_read_string(&statements, &name) &&
+           mp_read_string(&statements, &sql)) {
+        const enum error_code found = sql_check_select(schema, sql, &plan, &why);
+        if (found == ERROR_OK || (found == ERROR_FORBIDDEN && calls == FORBIDDEN_CALLS_PASS))
+            continue;
+        code = error_set(error, ERROR_SCRIPT, "fsm.lua: %s.%.*s: %.300s (SQLite %s)", place,
+                         SLICE_PRINTF(name), why.text, sql_release());
+    }
+
+    buffer_deinit(&plan);
+    return code;
+}
+
+enum error_code select_check_run(struct slice declared, enum forbidden_calls calls,
+                                 struct error *error)
+{
+    struct slice schema;
     if (!mp_map_get(declared, "tables", &schema)) return ERROR_OK;
     if (!sql_search_is_supported(schema))
         return error_set(error, ERROR_SCRIPT,
@@ -38,17 +57,10 @@ enum error_code select_check_run(struct slice declared, enum forbidden_calls cal
                          "install a build that has it",
                          sql_release());
 
-    struct mp_reader all = mp_get_pairs(declared, "queries");
-    while (code == ERROR_OK && mp_read_string(&all, &name) && mp_read_string(&all, &sql)) {
-        const enum error_code found = sql_check_select(schema, sql, &plan, &why);
-        if (found == ERROR_OK || (found == ERROR_FORBIDDEN && calls == FORBIDDEN_CALLS_PASS))
-            continue;
-        code = error_set(error, ERROR_SCRIPT, "fsm.lua: sql.queries.%.*s: %.300s (SQLite %s)",
-                         SLICE_PRINTF(name), why.text, sql_release());
-    }
-
-    buffer_deinit(&plan);
-    return code;
+    const enum error_code code =
+        prepare_all(schema, "sql.queries", mp_get_pairs(declared, "queries"), calls, error);
+    if (code != ERROR_OK) return code;
+    return prepare_all(schema, "invariants", mp_get_pairs(declared, "invariants"), calls, error);
 }
 
 static void run_in_pool(uv_work_t *work)

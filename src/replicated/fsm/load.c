@@ -73,6 +73,8 @@ static void reject_unknown(lua_State *L, int module)
     const char *advice = "make it a local";
     if (meant) advice = lua_pushfstring(L, "write `%s`, or make it a local", meant->name);
     if (strcmp(first, "access") == 0) advice = "write fsm.declare.NAME = { access = ... }";
+    if (strcmp(first, "invariants") == 0)
+        advice = "begin with: local fsm = require \"moonclave.fsm\" { version = 1 }";
     if (slice_is_listed(slice_text(first), "actions, authenticate, routes, tasks"))
         advice = "move it to the table that api.lua returns";
     luaL_error(L, "fsm.lua: nothing reads `%s`: %s", first, advice);

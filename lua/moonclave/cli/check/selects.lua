@@ -1,6 +1,7 @@
 -- Prepares the queries of fsm.sql with this program's SQLite. The state machine cannot do that,
 -- because nodes with different releases of SQLite could disagree about whether the app loads.
 local collections = require "moonclave.base.collections"
+local invariants = require "moonclave.node.invariants"
 local names = require "moonclave.base.names"
 local normalized = require "moonclave.cli.statements".normalized
 local scans = require "moonclave.cli.check.scans"
@@ -179,6 +180,12 @@ function M.check(machine, files)
     if unites_star(queries[name]) then add("union", UNITES_STAR) end
     local parameter = ordering_parameter(queries[name])
     if parameter then add("sort", ORDERS_BY_VALUE:format(parameter)) end
+  end
+
+  for _, one in ipairs(invariants.mistakes(machine)) do
+    local line = line_of(files["fsm.lua"], one.name, one.sql)
+    findings[#findings + 1] =
+      { file = "fsm.lua", line = line, rule = "select", text = one.text }
   end
   return findings
 end

@@ -2,6 +2,7 @@ local csv = require "moonclave.cli.csv"
 local fail = require "moonclave.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
+local names = require "moonclave.base.names"
 local offline = require "moonclave.cli.archive.offline"
 local printable = require "moonclave.base.format".printable
 local printer = require "moonclave.base.printer"
@@ -35,6 +36,15 @@ local function tables_of(backup)
   sql.describe(backup.sql_tables) -- raises an error if the app has no SQL tables
   backup:check_rows()
   return backup.rows
+end
+
+-- Returns the statement of one of the app's invariants.
+local function invariant_of(cluster, backup, name)
+  local declared = (backup and backup.machine:sql() or not backup and cluster:rpc "app".sql)
+    or {}
+  local all = declared.invariants or {}
+  return all[name]
+    or fail("not_found", "the app has no invariant %s%s", name, names.hint(name, names.of(all)))
 end
 
 local function write_csv(cluster, backup, statement, options)
@@ -103,17 +113,19 @@ instead. It then needs no running node, but enough free space in TMPDIR for a co
   flags = {
     { "csv", "write the rows as CSV, with a header", unstable = true },
     csv.VERBATIM,
+    { "invariant", "show the rows that break this invariant", value = "NAME", unstable = true },
     flags.CONSISTENCY,
     offline.BACKUP,
     offline.TO,
     offline.IGNORE_HASHES,
     files.VIA,
   },
-  excludes = { backup = "consistency", csv = "json" },
+  excludes = { backup = "consistency", csv = "json", invariant = "STATEMENT" },
   requires = { ["ignore-hashes"] = "to", verbatim = "csv" },
   check = function(options)
     offline.check(options)
     options.values = {}
+    if options.invariant then return end
     for i = 2, #options do
       options.values[i - 1] = value_of(options[i])
     end
@@ -128,7 +140,9 @@ instead. It then needs no running node, but enough free space in TMPDIR for a co
   run = function(options, cluster)
     local backup <close> = options.backup
       and offline.open(terminal.alone(options), options, "-")
-    if not options.statements then
+    if options.invariant then
+      options.statements = { invariant_of(cluster, backup, options.invariant) }
+    elseif not options.statements then
       local tables = backup and sql.describe(backup.sql_tables) or sql.tables(cluster)
       return tables, printer.columns(tables, { columns = sql.TABLE_COLUMNS })
     end

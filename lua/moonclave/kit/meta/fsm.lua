@@ -50,6 +50,8 @@ loaded as soon as `fsm.lua` has returned. `require` returns the module without i
 ---  the commands and queries, by name, as in `{ buy = { arguments = { name = "string" } } }`.
 ---@field sql? moonclave.sql The app's [SQL tables](sql.md), and the SELECT statements that read
 ---  them.
+---@field invariants? table<string, string> Unstable. SELECTs that [must return no
+---  row](sql.md#invariants), by name.
 ---@field expected_errors? string[] The rejections, such as "paid" or a module's "locks.held", that
 ---  end background work without [a failure](timers.md#when-background-work-fails). A
 ---  module's rejection is named by the name in `fsm.use`, a dot and the code.
@@ -67,7 +69,8 @@ loaded as soon as `fsm.lua` has returned. `require` returns the module without i
 ---  [`moonclave health`](monitoring.md#report-the-apps-own-problems). It cannot change the state,
 ---  and is limited to 100,000 steps.
 
----A problem that the `health` function of an app or module reports to operators.
+---A problem that the `health` function of an app or module reports to operators. At most 20 of a
+---function's problems are reported, with 400 bytes of each text.
 ---@class moonclave.problem
 ---@field code string The kind of problem, in at most 40 lowercase letters, digits and underscores.
 ---  It becomes the label of a metric, so use only a few fixed values.
@@ -88,7 +91,14 @@ loaded as soon as `fsm.lua` has returned. `require` returns the module without i
 ---@field tables table<string, moonclave.sql_table> The table declarations, by name. Names must be
 ---  in lowercase.
 ---@field queries? table<string, string|moonclave.sql_query> SELECT statements that clients can run
----  as queries, by name. In a statement, `:name` stands for an argument of the query.
+---  as queries, by name. In a statement, `:name` stands for an argument of the query. A
+---  [live SELECT](sql.md#live-selects) ignores other rows if a condition compares the column itself
+---  with a parameter, and appears in the `WHERE` or `ON` wherever the statement reads that table.
+---  Join it to others with `AND`, and put those with `OR` or `CASE` in parentheses. Only the first
+---  three conditions of a table count, so begin with the most selective. A condition has no such
+---  effect on a `bytes` column, with a missing or mistyped argument, or in a feed with `keep_ms` or
+---  deletions. Nor does it in a statement with a right, full or parenthesised join, `IN table`, a
+---  text search or the clock.
 
 ---A SELECT in `fsm.sql.queries` that [checks its caller](sql.md#checking-the-caller).
 ---@class moonclave.sql_query
@@ -120,11 +130,15 @@ loaded as soon as `fsm.lua` has returned. `require` returns the module without i
 ---@field key string[] The columns of the primary key, which must be integers or strings.
 ---@field indexes? table<string|integer, moonclave.sql_index> The [secondary
 ---  indexes](sql.md#indexes). All of them speed up SELECT statements, and commands can read those
----  with a name. `{ "_index", "_number" }` indexes the [order of the writes](sql.md#feeds).
+---  with a name. `{ "_index", "_number" }` indexes the [order of the writes](sql.md#feeds). While
+---  a changed unique index is rebuilt, its old version stays as a retired index if the two share a
+---  column. It rejects only the writes that both versions forbid, and answers `get` where it can.
+---  If you go back, it is enforced at once.
 ---@field search? { [integer]: string, ignore_accents?: boolean } The columns in which SELECTs can
 ---  [search text](sql.md#text-search). With `ignore_accents = true`, `Sao` finds `São`. The
----  columns must be strings. A text without words finds nothing, and zero-width joiners separate
----  words. Changing this field, or renaming the table, its key or a searched column, builds the
+---  columns must be strings. A word is a run of letters, digits and combining marks, in any case,
+---  so apostrophes, soft hyphens and zero-width joiners separate words. A text without words finds
+---  nothing. Changing this field, or renaming the table, its key or a searched column, builds the
 ---  index again, which takes seconds for a million short rows. Commands continue meanwhile, but
 ---  searches and SELECTs of newly written rows wait. In a module, a SELECT writes
 ---  `{TABLE}_search`. Deleted words are not found, but stay in a node's file until
