@@ -858,7 +858,7 @@ local function add_feed(app, name, feed, level)
     app.sql.queries[name] = { feed = parts, check = feed.check }
     return
   end
-  -- The comment is for cli/check/silent_feeds.lua.
+  -- The comment is for cli/check/rules/sql/deletes.lua.
   local sql = FEED_SELECT:format(list, feed.table, where, feed.table)
     .. (feed.deletions == false and " /* without deletions */" or "")
   app.sql.queries[name] = feed.check and { sql = sql, check = feed.check } or sql

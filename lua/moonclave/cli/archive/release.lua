@@ -9,9 +9,9 @@ local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 local masks = require "moonclave.cli.deploy.mask"
+local programs = require "moonclave.kit.source.program"
 local reviews = require "moonclave.cli.deploy.reviews"
-local source = require "moonclave.cli.check.source"
-local tree = require "moonclave.cli.check.tree"
+local tree = require "moonclave.kit.source.tree"
 
 local M = {}
 
@@ -44,17 +44,17 @@ end
 ---@return string?
 local function find_varying(files, served)
   local commands, has_timer = collections.set(served.commands), false
-  for _, file in ipairs(source.trees(files, "fsm.lua")) do
-    local handlers = tree.handlers(file.nodes)
-    for _, call in ipairs(file.nodes) do
-      if call.kind == "call" and SETS_TIMER[tree.value_of(call.target).key] then
-        local command = call.arguments[2] and tree.value_of(call.arguments[2]).value
-        local handler = commands[command] and handlers["command " .. command]
-        if not handler then return ("%s:%d sets a timer"):format(file.path, call.line) end
-        local node, name = find_varying_node(handler)
-        if node then return ("%s:%d uses `%s`"):format(file.path, node.line, name) end
-        has_timer = true
+  local program = programs.of(files)
+  for _, call in ipairs(program.fsm.calls) do
+    if SETS_TIMER[call.callee.key] then
+      local command = program:constant(call.arguments[2])
+      local handler = commands[command] and program.handlers["command " .. command]
+      if not handler then
+        return ("%s:%d sets a timer"):format(call.node.path, call.node.line)
       end
+      local node, name = find_varying_node(handler)
+      if node then return ("%s:%d uses `%s`"):format(node.path, node.line, name) end
+      has_timer = true
     end
   end
   return not has_timer and "the source does not show its timers" or nil

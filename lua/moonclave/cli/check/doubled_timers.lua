@@ -4,9 +4,9 @@
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
-local source = require "moonclave.cli.check.source"
+local programs = require "moonclave.kit.source.program"
+local reporter = require "moonclave.cli.check.reporter"
 local system_root = require "moonclave.cli.stored.system_root"
-local warnings = require "moonclave.cli.check.warnings"
 
 local M = {}
 
@@ -70,28 +70,28 @@ local function add_doubled(doubled, machine, bundle, entry, identity)
   end
 end
 
--- Returns the file and the line that set a timer for a command, preferably in a deploy.
-local function position_of(files, command)
-  local call = "ctx%.%l+%s*%([^\"']-,%s*[\"']"
-    .. command:match "[^.]*$":gsub("%p", "%%%0")
-    .. "[\"']"
-  for _, hook in ipairs { "on_deploy", "migrate", "" } do
-    for _, path in ipairs(collections.keys(files)) do
-      local text = files[path]
-      local at = text:find(hook, 1, true) and text:find(call, (text:find(hook, 1, true)))
-      if at then return path, select(2, text:sub(1, at):gsub("\n", "")) + 1 end
+-- Returns the call that sets a timer for a command, preferably in a deploy.
+local function position_of(program, command)
+  local calls = collections.filter(program.fsm.calls, function(call)
+    local is_timer = (call.name or ""):find "^ctx%.%l+$"
+    return is_timer and program:constant(call.arguments[2]) == command:match "[^.]*$"
+  end)
+  for _, hook in ipairs { "on_deploy", "migrate" } do
+    local reached = program:reach(program.fsm.named[hook])
+    for _, call in ipairs(calls) do
+      if reached[call.node] then return call.node end
     end
   end
-  return "fsm.lua", 0
+  return calls[1] and calls[1].node
 end
 
 local function findings_of(doubled, bundle)
-  local findings, files = {}, source.own_files((fsm.files(bundle)))
-  for i, command in ipairs(collections.keys(doubled)) do
-    local file, line = position_of(files, command)
-    findings[i] = { file = file, line = line, rule = "timer", text = TEXT:format(command) }
+  local files = fsm.files(bundle)
+  local report, findings = reporter.new(files)
+  for _, command in ipairs(collections.keys(doubled)) do
+    report(position_of(programs.of(files), command), "timer", TEXT:format(command))
   end
-  return warnings.without_ignored(findings, files)
+  return findings
 end
 
 ---Returns a finding for each command that gets one more timer whenever the app is deployed.

@@ -1,8 +1,9 @@
 -- Judges the errors of commands and queries. Made-up arguments, users and states cause many errors
 -- in a correct app, so a function counts as broken only if no data could have avoided its error.
 local collections = require "moonclave.base.collections"
+local programs = require "moonclave.kit.source.program"
 local source = require "moonclave.cli.check.source"
-local tree = require "moonclave.cli.check.tree"
+local tree = require "moonclave.kit.source.tree"
 
 local M = {}
 
@@ -157,11 +158,8 @@ end
 ---@param has_config boolean  whether the first state was made from the real app_config
 ---@param findings moonclave.cli.check.finding[]
 function M.check(never, files, has_config, findings)
-  local nodes = {}
-  for _, file in ipairs(never[1] and source.trees(files, "fsm.lua") or {}) do
-    collections.append(nodes, file.nodes)
-  end
-  local definitions = tree.handlers(nodes)
+  local program = programs.of(files)
+  local nodes, definitions = program.fsm.nodes, program.handlers
   local reads_config, passes_config = use_of_config(nodes)
 
   -- A command that has not accepted its made-up arguments may be the one that prepares the state.

@@ -1,11 +1,10 @@
 -- Finds the mistakes in the code of a one-off transaction that a node would not notice. A node
 -- reads an unknown name as nil, so storing it deletes a value. It also ignores a surplus argument,
 -- so `ctx.sql.delete` with a table of options such as `limit` deletes the whole range.
-local misspellings = require "moonclave.cli.check.misspellings"
-local reader = require "moonclave.cli.check.reader"
-local rules = require "moonclave.cli.check.rules"
-local source = require "moonclave.cli.check.source"
-local tree = require "moonclave.cli.check.tree"
+local analyser = require "moonclave.cli.check.analyser"
+local collections = require "moonclave.base.collections"
+local parser = require "moonclave.kit.source.parser"
+local tree = require "moonclave.kit.source.tree"
 
 -- The locals that sandbox/exec.lua gives to all code.
 local GIVEN = { state = true, ctx = true, command = true, query = true, print = true }
@@ -30,7 +29,12 @@ local function with_advice(text, name) return text .. ". " .. HOW_TO_PASS:gsub("
 ---@return string
 local function describe_unknown(name, code, each)
   local text = "there is no name " .. name
-  if code:find("%f[%w_]" .. name:gsub("%p", "%%%0") .. "%s*{") then
+  local function is_given_table(node)
+    return node.target
+      and tree.text_of(node.target) == name
+      and (node.arguments[1] or {}).fields
+  end
+  if tree.has(assert(tree.parse("fsm.lua", code)).root, is_given_table) then
     return ("%s: call the app as in command.%s{ ... }, or define it with `local`"):format(
       text,
       name
@@ -47,11 +51,11 @@ end
 ---@return integer? line
 ---@return string? problem
 local function find_unknown(text, scope)
-  local sandbox, is_of_app = source.sandbox(), {}
-  for _, one in ipairs(rules.check("fsm.lua", text, sandbox)) do
+  local is_of_app = {}
+  for _, one in ipairs(analyser.apply({ files = { ["fsm.lua"] = text } }, "globals")) do
     local name = one.unknown
     if one.rule == "global" then return one.line, one.text end
-    if name and not sandbox(name) then
+    if name and one.text:find "only the function" then
       return one.line, with_advice(name .. " is a function here, and not a variable", name)
     end
     -- The node itself rejects a function that it lacks on purpose, such as os.getenv.
@@ -79,11 +83,9 @@ end
 ---@return integer? line
 ---@return string? problem
 local function find_hidden(text, variables)
-  local first
-  local _, root = reader.read(text, {})
-  tree.walk(root, function(node, parent)
-    local kind = node.kind == "name" and not node.variable and variables[node.name]
-    if kind and not first and may_mean_variable(node, parent, kind) then first = node end
+  local first = tree.has(assert(tree.parse("fsm.lua", text)).root, function(node)
+    local kind = variables[tree.global_of(node)]
+    return kind and may_mean_variable(node, node.parent, kind) and node
   end)
   if not first then return nil end
   local problem = "NAME is a built-in name in a transaction, so it does not mean your variable "
@@ -103,10 +105,10 @@ return function(code, scope)
   local text = "return function(state, ctx, command, query, ...) " .. body .. "\nend"
   if not (load(body, "=", "t") and load(text, "=", "t")) then return nil end
 
-  for _, one in ipairs(misspellings({ ["fsm.lua"] = text }, {}, {})) do
-    if one.rule == "argument" then return one.line, one.text end
-  end
-  if code:find "%f[%w_]_ENV%f[^%w_]" then return nil end -- The code chooses its own globals.
+  local surplus = analyser.apply({ files = { ["fsm.lua"] = text } }, "arguments")[1]
+  if surplus then return surplus.line, surplus.text end
+  local words = collections.pluck(parser.tokens(code), "text")
+  if collections.contains(words, "_ENV") then return nil end -- The code chooses its own globals.
 
   local line, problem = find_unknown(text, scope)
   if line then return line, problem end

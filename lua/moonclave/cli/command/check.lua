@@ -27,7 +27,6 @@ finding with its file, its line and advice. These are the kinds of findings:
   prefix        a range whose prefix can be nil, so that it reads other users' data
   bound         a `to` or `after` that has fewer parts than the table's keys
   null in range a `to` without a `from` on an optional column of an index
-  wraps         an integer argument without a `max`, in a product or in a sum that is compared
   limit         two rate limits that have the same name and different windows
   timer         a repeating timer that each deploy would set again
   response      a response of http.request whose status is never read

@@ -8,7 +8,7 @@ local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
 local printer = require "moonclave.base.printer"
-local source = require "moonclave.cli.check.source"
+local programs = require "moonclave.kit.source.program"
 local system_root = require "moonclave.cli.stored.system_root"
 local tree = require "moonclave.cli.stored.tree"
 
@@ -164,14 +164,26 @@ end
 
 -- ---- intent ----
 
--- Returns a bundle in which `expire(t, k, nil)` leaves an expiry that the search can see.
+-- This goes before a file's first line. The key may not exist, which only a time makes an error.
+local LENIENT = (
+  "local plain = expire local function expire(t, k, time) "
+  .. "if time == %d then pcall(plain, t, k, time) else plain(t, k, time) end end "
+):format(NEVER_MS)
+
+-- Returns a bundle in which `expire(t, k, nil)` leaves an expiry that the search can see. A nil
+-- that is computed shows no intent, so only the source can tell the two apart.
 local function with_visible_intent(bundle)
   local files = fsm.files(bundle)
-  for path, text in pairs(source.own_files(files)) do
-    files[path] = text:gsub("%f[%w_.:]expire%s*(%b())", function(arguments)
-      local first = arguments:match "^%((.*),%s*nil%s*%)$"
-      return first and ("pcall(expire, %s, %d)"):format(first, NEVER_MS)
-    end)
+  local script, offsets = programs.of(files).loadable, {}
+  for _, call in ipairs(script.calls) do
+    local time = call.name == "expire" and call.arguments[3]
+    if time and time.word == "nil" then
+      offsets[time.path] =
+        collections.merge(offsets[time.path] or {}, { [time.offset] = NEVER_MS })
+    end
+  end
+  for path in pairs(script.has) do
+    files[path] = LENIENT .. files[path]:gsub("()nil", offsets[path] or {})
   end
   return (fsm.bundle(files))
 end

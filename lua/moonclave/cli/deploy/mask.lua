@@ -7,9 +7,9 @@
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
+local parser = require "moonclave.kit.source.parser"
 local printer = require "moonclave.base.printer"
-local reader = require "moonclave.cli.check.reader"
-local source = require "moonclave.cli.check.source"
+local tree = require "moonclave.kit.source.tree"
 
 local M = {}
 
@@ -75,9 +75,9 @@ end
 
 local function add_bundle(known, bundle)
   local files = fsm.files(bundle)
-  local own = source.own_files(files)
+  local own = tree.own_files(files)
   for path, text in pairs(files) do
-    for _, token in ipairs(path:find "%.lua$" and reader.tokens(text) or {}) do
+    for _, token in ipairs(path:find "%.lua$" and parser.tokens(text) or {}) do
       if token.type == "string" then
         add_string(known, token.text, own[path] ~= nil)
       elseif token.type == "name" then
@@ -97,7 +97,7 @@ function Mask:vocabulary()
   if not self.known then
     local values = collections.set { "", 0, 1, 2, 3, 4, 5, 6, 7, 8, 9 }
     self.known = { values = values, names = {}, own_names = {}, words = {}, phrases = {} }
-    for _, token in ipairs(reader.tokens(OF_LIBRARIES .. fsm.messages())) do
+    for _, token in ipairs(parser.tokens(OF_LIBRARIES .. fsm.messages())) do
       add_message(self.known, token.text, false)
     end
   end

@@ -9,7 +9,6 @@ local lost_expiries = require "moonclave.cli.deploy.lost_expiries"
 local names = require "moonclave.base.names"
 local new_fields = require "moonclave.cli.deploy.new_fields"
 local new_steps = require "moonclave.cli.deploy.new_steps"
-local source = require "moonclave.cli.check.source"
 
 local M = {}
 
@@ -24,9 +23,6 @@ local M = {}
 ---@field config table  the argument of `init`
 ---@field mask deploy.mask
 ---@field is_rollback? boolean
-
--- Returns the trees of the state machine's own files.
-local function trees_of(bundle) return source.trees(fsm.files(bundle), "fsm.lua") end
 
 local function texts_of(findings)
   local texts, shared = {}, {}
@@ -63,7 +59,7 @@ end
 ---@param to table<string, integer>  those of the new app
 ---@return string[]
 function M.in_source(running, bundle, from, to)
-  local old, new = trees_of(running), trees_of(bundle)
+  local old, new = fsm.files(running), fsm.files(bundle)
   return (texts_of(bounded.run("migrations", new_steps.find, old, new, from, to)))
 end
 
@@ -72,8 +68,7 @@ end
 ---@return string[] objections
 ---@return string[] warnings  the mistakes that the running version shares
 function M.in_deploy(deploy)
-  local findings = deploy.is_rollback and {}
-    or new_fields.find(deploy, trees_of(deploy.running), trees_of(deploy.bundle))
+  local findings = deploy.is_rollback and {} or new_fields.find(deploy)
   collections.append(findings, lost_expiries.find(deploy))
   -- Each such deploy adds a timer, so it does not help that the running version has done the same.
   collections.append(findings, doubled_timers.in_deploy(deploy))
@@ -86,7 +81,7 @@ end
 ---@param deploy moonclave.cli.deploy.change  with `old` equal to `new`, which is spoiled
 ---@return string[]
 function M.in_substitute(deploy)
-  local findings = new_fields.find(deploy, trees_of(deploy.running), trees_of(deploy.bundle))
+  local findings = new_fields.find(deploy)
   collections.append(
     findings,
     doubled_timers.in_each_deploy(deploy.new, deploy.bundle, deploy.entry)

@@ -8,10 +8,12 @@ local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
 local modules = require "moonclave.cli.stored.modules"
 local printer = require "moonclave.base.printer"
+local programs = require "moonclave.kit.source.program"
+local reporter = require "moonclave.cli.check.reporter"
 local rows = require "moonclave.cli.deploy.rows"
 local schema = require "moonclave.sandbox.schema"
 local timers = require "moonclave.cli.deploy.timers"
-local tree = require "moonclave.cli.check.tree"
+local tree = require "moonclave.kit.source.tree"
 
 local M = {}
 
@@ -35,57 +37,30 @@ end
 
 -- ---- the source ----
 
-local function is_within(node, name)
-  repeat
-    node = tree.function_of(node)
-    if (node.scope.name or ""):find(name) then return true end
-  until not node.parent
-  return false
-end
-
--- Returns the file and the line that give a value to `name`, or spell it out, preferably in `init`.
+-- Returns the node that gives a value to `name`, or spells it out, preferably in `init`.
 local function position_of(files, name)
   local found
-  for _, file in ipairs(files) do
-    for _, node in ipairs(file.nodes) do
-      local is_named = node.value == name or node.key == name and node.parent.targets
-      local at = is_named and node or (node.fields or {})[name]
-      if at and is_within(at, "%f[%w]init$") then return file, at.line end
-      found = found or at and { file, at.line }
+  for _, node in ipairs(programs.of(files).fsm.nodes) do
+    if node.value == name or node.field == name then
+      if tree.is_within(node, "%f[%w]init$") then return node.place or node end
+      found = found or node.place or node
     end
   end
-  return table.unpack(found or {})
-end
-
-local function each_mention(files, key, visit)
-  for _, file in ipairs(files) do
-    for _, node in ipairs(file.nodes) do
-      if node.key == key then visit(node, node.parent) end
-    end
-  end
-end
-
-local function assigned_to(node)
-  for i, target in ipairs(node.parent.targets or {}) do
-    if target == node then return node.parent.values[i] or node end
-  end
+  return found
 end
 
 local function is_conversion(node)
-  return is_within(node, "migrate$") or is_within(node, "^%d+$") or is_within(node, "init$")
+  return tree.is_within(node, "migrate$")
+    or tree.is_within(node, "^%d+$")
+    or tree.is_within(node, "init$")
 end
 
 -- Returns true if the app's commands set a field of this name to nil.
 local function is_cleared(files, key)
-  local found = false
-  each_mention(
-    files,
-    key,
-    function(node)
-      found = found or (assigned_to(node) or {}).word == "nil" and not is_conversion(node)
-    end
-  )
-  return found
+  for _, value in ipairs(programs.of(files).fsm.named[key]) do
+    if value.place and value.word == "nil" and not is_conversion(value) then return true end
+  end
+  return false
 end
 
 -- Returns true if an expression gives the value of `side`, as far as the source shows that.
@@ -99,8 +74,11 @@ end
 -- is false, or each function that reads the field supplies it, as in `state.tags or {}`.
 local function is_optional(files, key, side)
   local supplies, is_compared = {}, false
-  each_mention(files, key, function(node, parent)
-    if assigned_to(node) or is_conversion(node) then return end
+  local function is_read(node)
+    return node.key == key and not (node.new_value or is_conversion(node))
+  end
+  for _, node in ipairs(collections.filter(programs.of(files).fsm.nodes, is_read)) do
+    local parent = node.parent
     local default = parent.operator == "or" and parent.left == node and parent.right
     local is_test = parent.operator == "not" or (parent.right or {}).word == "nil"
     local first = is_test and (parent.parent.body or {})[1]
@@ -108,10 +86,10 @@ local function is_optional(files, key, side)
       default = first.values[1]
     end
 
-    local scope = tree.function_of(node)
+    local scope = node.within
     supplies[scope] = supplies[scope] or default and is_default(default, side) or false
     is_compared = is_compared or parent.operator == "==" or parent.operator == "~="
-  end)
+  end
 
   if side.value == false then return not is_compared end
   for _, does in pairs(supplies) do
@@ -122,15 +100,8 @@ end
 
 local function report(job, name, what, cure)
   if #job.findings == FINDINGS_MAX then return end
-  local file, line = position_of(job.files, name)
-  local text = TEXT:format(what, cure) .. (file and IGNORE or "")
-  tree.report(
-    job.findings,
-    file or { path = "fsm.lua", comments = {} },
-    line or 0,
-    "init",
-    text
-  )
+  local at = position_of(job.files, name)
+  job.report(at, "init", TEXT:format(what, cure) .. (at and IGNORE or ""))
 end
 
 -- ---- fields ----
@@ -261,16 +232,16 @@ end
 
 ---Returns the findings, or none if an `init` fails with the cluster's config.
 ---@param deploy moonclave.cli.deploy.change
----@param running_files moonclave.cli.check.tree[]
----@param files moonclave.cli.check.tree[]
 ---@return table[]
-function M.find(deploy, running_files, files)
+function M.find(deploy)
   local old, new = started(deploy, deploy.running, ENTRY), started(deploy, deploy.bundle, ENTRY)
   if not (old and new) or old:hash() == new:hash() then return {} end
   local other = started(deploy, deploy.bundle, OTHER_ENTRY)
   if not other then return {} end
 
-  local job = { new = deploy.new, running_files = running_files, files = files, findings = {} }
+  local job = { new = deploy.new, running_files = (fsm.files(deploy.running)) }
+  job.files = fsm.files(deploy.bundle)
+  job.report, job.findings = reporter.new(job.files)
   job.deleted, job.skipped = add_deleted({}, root_of(old), root_of(deploy.old)), {}
   for name, kind in pairs(modules.kinds(new)) do
     job.skipped[name] = SHIPPED[kind]

@@ -5,6 +5,7 @@
 --
 -- A *result* is { problems, warnings, not_covered }, each a list of texts. A problem is something
 -- that works only at the old level, or a reason why the dry run was not possible.
+local analyser = require "moonclave.cli.check.analyser"
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
@@ -16,7 +17,6 @@ local gate = require "moonclave.cli.check.gate"
 local lookups = require "moonclave.cli.rows.lookups"
 local masks = require "moonclave.cli.deploy.mask"
 local modules = require "moonclave.cli.stored.modules"
-local null_ranges = require "moonclave.cli.check.null_ranges"
 local pass_risks = require "moonclave.cli.deploy.pass_risks"
 local plural = require "moonclave.base.format".plural
 local reviews = require "moonclave.cli.deploy.reviews"
@@ -94,8 +94,11 @@ end
 
 -- The calls that are tried may not reach such a range, and no query is among them.
 local function check_ranges(job)
-  if job.about.level >= null_ranges.LEVEL or job.level < null_ranges.LEVEL then return end
-  for _, one in ipairs(null_ranges.find(job.old, (fsm.files(job.app.bundle)))) do
+  if job.about.level >= analyser.RANGES_LEVEL or job.level < analyser.RANGES_LEVEL then
+    return
+  end
+  local app = { machine = job.old, files = fsm.files(job.app.bundle), with_libraries = true }
+  for _, one in ipairs(analyser.apply(app, "ranges")) do
     add(job, "problems", "%s:%d would fail: %s", one.file, one.line, one.text)
   end
 end

@@ -1,7 +1,8 @@
 -- Generates arguments for an app without a sim.lua. The fields that a command or query reads are
--- found by searching its source for `PARAMETER.NAME`. Wrong guesses are harmless, because the app
--- rejects them.
+-- found in its source. Wrong guesses are harmless, because the app rejects them.
 local names = require "moonclave.base.names"
+local programs = require "moonclave.kit.source.program"
+local tree = require "moonclave.kit.source.tree"
 local types = require "moonclave.sandbox.types"
 
 local M = {}
@@ -9,114 +10,36 @@ local M = {}
 local TIME_MS, YEAR_MS = 1700000000000, 365 * 86400000 -- `check` starts its clock at TIME_MS
 local DRAWS_MAX = 50 -- A declaration may allow nothing but times.
 
-local HEADS = {
-  "function%s+[%w_.]-%f[%w_](commands)[.:]([%a_][%w_]*)%s*(%b())",
-  "function%s+[%w_.]-%f[%w_](queries)[.:]([%a_][%w_]*)%s*(%b())",
-  "%f[%w_](commands)%.([%a_][%w_]*)%s*=%s*function%s*(%b())",
-  "%f[%w_](queries)%.([%a_][%w_]*)%s*=%s*function%s*(%b())",
-}
-local LIBRARY = {
-  sub = true,
-  len = true,
-  byte = true,
-  upper = true,
-  lower = true,
-  find = true,
-  match = true,
-  format = true,
-  rep = true,
-  gsub = true,
-  gmatch = true,
-}
-
-local function second(parameters)
-  return parameters:match "^%(%s*[%a_][%w_]*%s*,%s*([%a_][%w_]*)"
-end
-
--- Finds functions within `commands = { name = function(state, command) ... }`.
-local function literal_heads(text, kind, list)
-  for at, literal in text:gmatch("%f[%w_]" .. kind .. "%s*=%s*()(%b{})") do
-    local from = 1
-    while true do
-      local first, after, name, parameters =
-        literal:find("([%a_][%w_]*)%s*=%s*function%s*(%b())", from)
-      if not first then break end
-      list[#list + 1] = {
-        at = at + first - 1,
-        after = at + after - 1,
-        kind = kind,
-        name = name,
-        parameter = second(parameters),
-      }
-      from = after + 1
+-- Adds the fields that are read from a variable to a list, also in the locals and the app's
+-- functions that get its value. `seen` is a set of those fields and variables.
+local function add_fields(program, variable, list, seen)
+  for _, use in ipairs(not seen[variable] and program.uses[variable] or {}) do
+    seen[variable] = true
+    local key, call = use.parent.base == use and use.parent.key, program.calls[use.parent]
+    if key and not seen[key] then
+      list[#list + 1], seen[key] = key, true
     end
+    local scope = call and call.callee.scope
+    local other = scope and scope.parameters[tree.position_in(call.arguments, use)]
+    add_fields(program, other or tree.holder_of(use), list, seen)
   end
-end
-
--- Returns where each command and query function begins, as { at, kind, name, parameter }, in source
--- order.
-local function heads(text)
-  local list = {}
-  for _, pattern in ipairs(HEADS) do
-    local from = 1
-    while true do
-      local at, after, kind, name, parameters = text:find(pattern, from)
-      if not at then break end
-      list[#list + 1] =
-        { at = at, after = after, kind = kind, name = name, parameter = second(parameters) }
-      from = after + 1
-    end
-  end
-  literal_heads(text, "commands", list)
-  literal_heads(text, "queries", list)
-  table.sort(list, function(a, b) return a.at < b.at end)
   return list
-end
-
-local function add(set, list, name)
-  if set[name] or LIBRARY[name] then return end
-  set[name] = true
-  list[#list + 1] = name
 end
 
 ---@param files table<string, string>  the app's files
 ---@return { commands: table<string, string[]>, queries: table<string, string[]> } fields
 ---  the fields that each command and query reads; a name that is absent takes no arguments
 function M.of(files)
-  local found = { commands = {}, queries = {} }
-  local all, every = {}, {}
-
-  local paths = {}
-  for path in pairs(files) do
-    if path:find "%.lua$" and not path:find "^lua_modules/" then paths[#paths + 1] = path end
-  end
-  table.sort(paths)
-
-  for _, path in ipairs(paths) do
-    local text = files[path]:gsub("%-%-[^\n]*", "")
-    local list = heads(text)
-    for i, head in ipairs(list) do
-      local body = text:sub(head.after + 1, (list[i + 1] and list[i + 1].at or #text + 1) - 1)
-      local fields, set = {}, {}
-      if head.parameter then
-        for name in body:gmatch("%f[%w_]" .. head.parameter .. "%.([%a_][%w_]*)") do
-          add(set, fields, name)
-          add(all, every, name)
-        end
-        -- The function passes its arguments on as a whole, so any field that others read may be
-        -- used.
-        fields.unknown = #fields == 0
-          and body:find("%f[%w_]" .. head.parameter .. "%f[^%w_]") ~= nil
-      end
-      found[head.kind][head.name] = fields
-    end
-  end
-
-  for _, kind in pairs(found) do
-    for name, fields in pairs(kind) do
-      if fields.unknown then kind[name] = every end
-      fields.unknown = nil
-    end
+  local program, found = programs.of(files), { commands = {}, queries = {} }
+  local every, seen = {}, {}
+  for _, what in ipairs(names.of(program.handlers)) do
+    local kind, name = what:match "^(%a+) (.*)$"
+    local parameter = program.handlers[what].scope.parameters[2]
+    local fields = add_fields(program, parameter, {}, {})
+    add_fields(program, parameter, every, seen)
+    -- If the function only uses its arguments as a whole, any field that others read may be used.
+    local is_unknown = not fields[1] and program.uses[parameter]
+    found[kind == "query" and "queries" or "commands"][name] = is_unknown and every or fields
   end
   return found
 end
@@ -126,13 +49,9 @@ end
 ---@param files table<string, string>  the app's files
 function M.without_arguments(files)
   local set = {}
-  for _, text in pairs(files) do
-    text = text:gsub("%-%-[^\n]*", "")
-    for _, head in ipairs(heads(text)) do
-      local what = (head.kind == "queries" and "query " or "command ") .. head.name
-      local has_dots = text:sub(head.at, head.after):find "%.%.%."
-      set[what] = set[what] ~= false and (head.parameter or "_") == "_" and not has_dots
-    end
+  for what, handler in pairs(programs.of(files).handlers) do
+    local parameter = handler.scope.parameters[2]
+    set[what] = (not parameter or parameter.name == "_") and not handler.scope.is_vararg
   end
   return set
 end
@@ -144,11 +63,14 @@ local function depends_on_user(files, served)
   for _, module in ipairs(served.modules and served.modules.list or {}) do
     if OWNED_BY_USERS[module.kind] then return true end
   end
-  for path, text in pairs(files) do
-    local is_own = path:find "%.lua$" and not path:find "/moonclave/"
-    if is_own and text:gsub("%-%-[^\n]*", ""):find "%f[%w_]ctx%.user%f[^%w_]" then
-      return true
-    end
+  -- Linking takes time, and most files cannot read ctx.user. The shipped modules do so in any app.
+  local readers = {}
+  for path, text in pairs(tree.with_rocks(files)) do
+    readers[path] = not path:find "^moonclave/" and text:find("user", 1, true) and text or nil
+  end
+  local program = programs.of(readers)
+  for _, node in ipairs(program.loadable.nodes) do
+    if node.key == "user" and program:name_of(node) == "ctx.user" then return true end
   end
   return false
 end

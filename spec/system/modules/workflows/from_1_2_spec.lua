@@ -3,7 +3,7 @@ local fsm = require "moonclave.fsmcore"
 local machines = require "native.machine"
 local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
-local uncompensated = require "moonclave.cli.check.uncompensated"
+local analyser = require "moonclave.cli.check.analyser"
 local workflows = require "support.units.workflows"
 
 local SOURCE = [[
@@ -162,9 +162,15 @@ describe("with the workflows of 1.2.0,", function()
   end)
 
   case("check demands no option that the pinned module lacks", function()
-    assert.same({}, uncompensated.find(fsm.files(old), app.machine:names()))
-    assert.equal(0, #uncompensated.find(fsm.files(upgrade()), app.machine:names()))
-    assert.equal(1, #uncompensated.find(fsm.files(old), app.machine:names()))
+    local function findings(bundle)
+      return analyser.apply(
+        { files = fsm.files(bundle), machine = app.machine },
+        "compensations"
+      )
+    end
+    assert.same({}, findings(old))
+    assert.equal(0, #findings(upgrade()))
+    assert.equal(1, #findings(old))
   end)
 
   case("a waiting call does not count as restored because of an earlier restore", function()

@@ -166,9 +166,9 @@ describe("moonclave check", function()
         return { routes = routes }]],
       }
     )
-    assert.matches("^app/fsm.lua:2: moonclave.nap does not exist", lines[1])
-    assert.matches("^app/api.lua:2: moonclave has no `sleep`: it has .*time_ms", lines[2])
-    assert.matches("^app/api.lua:3: moonclave.json has no `parse`: it has decode", lines[3])
+    assert.matches("^app/api.lua:2: moonclave has no `sleep`: it has .*time_ms", lines[1])
+    assert.matches("^app/api.lua:3: moonclave.json has no `parse`: it has decode", lines[2])
+    assert.matches("^app/fsm.lua:2: moonclave.nap does not exist", lines[3])
     assert.equal(4, #lines)
   end)
 
@@ -1335,36 +1335,13 @@ return fsm]]
   end)
 end)
 
-describe("the Lua parser of `moonclave check`", function()
-  it("parses every Lua file of the project, and tells globals from locals #deep", function()
-    local reader = require "moonclave.cli.check.reader"
-    local count = 0
-    for _, path in
-      ipairs(shell.lines(shell.must "find lua spec examples scripts -name '*.lua'"))
-    do
-      local fine, problem = pcall(reader.read, shell.read(path), {})
-      assert.is_true(fine, path .. ": " .. tostring(problem))
-      count = count + 1
-    end
-    assert.is_true(count > 100)
-    local globals, assigned = {}, {}
-    reader.read(
-      [==[#!/usr/bin/lua
-      local a <const>, b = 1, [[
-        x = 1]]
-      function f(a, ...) local function g() return a, h end c.d["e"], b = g() end --[=[ y = 1 ]=] z = 0x1p-4 .. '\'w\''
-      for i, v in next, {} do i = v end repeat local r until r
-      goto l ::l::]==],
-      {
-        name = function(_, node)
-          if not node.variable then globals[#globals + 1] = node.name .. node.line end
-        end,
-        assign = function(_, target)
-          assigned[#assigned + 1] = (target.name or target.key) .. target.line
-        end,
-      }
-    )
-    assert.same({ "f4", "h4", "c4", "z4", "next5" }, globals)
-    assert.same({ "e4", "b4", "f4", "z4", "i5" }, assigned)
-  end)
+it("the analyser parses and links every Lua file of the project #deep", function()
+  local paths = shell.lines(shell.must "find lua spec examples scripts -name '*.lua'")
+  assert.is_true(#paths > 100)
+  for _, path in ipairs(paths) do
+    local text = shell.read(path):gsub("^#", "--")
+    local fine, program =
+      pcall(require "moonclave.kit.source.program".of, { ["fsm.lua"] = text })
+    assert.is_true(fine and program.fsm.has["fsm.lua"], path .. ": " .. tostring(program))
+  end
 end)

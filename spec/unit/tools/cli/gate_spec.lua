@@ -190,33 +190,6 @@ describe("the rule about times", function()
   })
 end)
 
-describe("the rule about integers that wrap around", function()
-  local COMMAND = "local types = require 'moonclave.types' fsm.declare.c = { arguments = { "
-    .. "n = { type = 'integer', min = 1 }, few = { type = 'integer', max = 9 }, "
-    .. "rate = 'number', lines = types.list { n = 'integer' } } } "
-    .. "function commands.c(s, a, ctx) %s end"
-  cases("wraps", COMMAND, {
-    { "a price times a count", "s.a.total = s.list[1].id * a.n" },
-    { "a fee before a test", "local n = a.n if n > 0 and n + 5 <= s.n then s.n = s.n - n end" },
-    { "a quota", "local used = s.n + a.n if used > 100 then return end s.n = used" },
-    { "a sum of lines", "local sum = 0 for _, line in ipairs(a.lines) do sum = sum + line.n end "
-      .. "return sum <= s.n" },
-  }, {
-    { "an argument with a max", "return s.n * a.few" },
-    { "a counter", "s.n = s.n + a.n" },
-    { "a count that is tested first", "if a.n > s.n then return end return s.n * a.n" },
-    { "a count that a helper tests", "local function check() end check(a.n) return s.n * a.n" },
-    { "a count that is cut", "return s.n * math.min(a.n, 10)" },
-    { "a balance that must not be negative", "local n = s.n + a.n if n >= 0 then s.n = n end" },
-    { "a change of units", "local MINUTE = 60 * 1000 s.n = a.n * MINUTE" },
-    { "a deadline", "return ctx.time + a.n * 1000 > s.n" },
-    { "a deadline in stored units", "return ctx.time + a.n * s.n" },
-    { "a product with a float", "return a.n * 0.1 > s.n" },
-    { "a product with a declared number", "return a.n * a.rate" },
-    { "an internal command", "return s.n * a.n end fsm.declare.c.access = 'internal' do" },
-  })
-end)
-
 describe("the rule about the prefix of a delete", function()
   local TABLE = "fsm.sql.tables.t = { key = { 'a', 'b', 'c' }, columns = { a = 'integer', "
     .. "b = 'integer', c = 'integer' } } "

@@ -1,6 +1,7 @@
 -- The findings of `moonclave check` about expiries, ranges and limits. In each app, a line that
 -- ends with the comment `--!` must be reported, and no other line.
-local findings_of = require "moonclave.cli.check.paths"
+local analyser = require "moonclave.cli.check.analyser"
+local follow_paths = require "moonclave.cli.check.paths"
 local fsm = require "moonclave.fsmcore"
 
 local HEAD =
@@ -22,7 +23,7 @@ local function check(rule, shared, app)
       expected[("%s:%d"):format(path, number)] = line:find "%-%-!$" and rule
     end
   end
-  for _, one in ipairs(findings_of(files, machine:names(), machine:sql())) do
+  for _, one in ipairs(analyser.apply({ machine = machine, files = files }, "keys")) do
     found[("%s:%d"):format(one.file, one.line)] = one.rule
   end
   assert.same(expected, found)
@@ -314,12 +315,13 @@ describe("check, for a function with ten times as many branches,", function()
           table.concat(branches)
         ),
     }
-    findings_of(files, {})
+    local app = { files = files, served = {}, sql = { tables = {} } }
+    follow_paths(app, function() end)
 
     collectgarbage "stop"
     local ticks, before = 0, collectgarbage "count"
     debug.sethook(function() ticks = ticks + 1 end, "", 1000)
-    findings_of(files, {})
+    follow_paths(app, function() end)
     debug.sethook()
     local memory = collectgarbage "count" - before
     collectgarbage "restart"

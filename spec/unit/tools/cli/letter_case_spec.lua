@@ -1,7 +1,7 @@
 -- Which names of files stop an app because of their letter case, and which do not.
+local analyser = require "moonclave.cli.check.analyser"
 local fsm = require "moonclave.fsmcore"
 local gate = require "moonclave.cli.check.gate"
-local letter_case = require "moonclave.cli.check.letter_case"
 local shell = require "support.shell"
 
 local FSM = "return { queries = { one = function() return 1 end } }"
@@ -12,7 +12,8 @@ local function objections(files)
   files["fsm.lua"] = files["fsm.lua"] or FSM
   shell.write_files(folder.path, files)
   local texts = {}
-  for i, one in ipairs(letter_case(fsm.files(fsm.bundle(folder.path)), folder.path)) do
+  local app = { files = fsm.files(fsm.bundle(folder.path)), path = folder.path }
+  for i, one in ipairs(analyser.apply(app, "file names")) do
     texts[i] = gate.stops(one) and gate.text_of(one)
   end
   return table.concat(texts, "\n")

@@ -1,6 +1,6 @@
 -- The search for a `to` without a `from` on an optional column, in an app's source.
+local analyser = require "moonclave.cli.check.analyser"
 local fsm = require "moonclave.fsmcore"
-local null_ranges = require "moonclave.cli.check.null_ranges"
 
 local APP = [[
 local fsm = require "moonclave.fsm" { version = 1 }
@@ -26,7 +26,7 @@ return fsm]]
 local function find(code)
   local files, machine = { ["fsm.lua"] = APP:format(code) }, fsm.new()
   assert.same({ "ok" }, { machine:load(fsm.bundle(files), {}, { index = 1, term = 1 }) })
-  return null_ranges.find(machine, files)
+  return analyser.apply({ machine = machine, files = files }, "ranges")
 end
 
 describe("a range that may meet rows without a value", function()

@@ -1,6 +1,6 @@
 -- The advice of `moonclave check` for SELECTs. Each case also follows its advice.
 local fsm = require "moonclave.fsmcore"
-local selects = require "moonclave.cli.check.selects"
+local selects = require "moonclave.cli.check.rules.sql.selects"
 
 local APP = [[return { commands = {}, sql = { queries = { q = %q }, tables = { t = {
   columns = { id = "integer", name = "string", status = "string", open = "boolean", x = "bytes",

@@ -1,7 +1,7 @@
 -- The finding of `moonclave check` about a delete that a feed does not mention. In each app, a line
 -- that ends with the comment `--!` must be reported, and no other line.
+local analyser = require "moonclave.cli.check.analyser"
 local fsm = require "moonclave.fsmcore"
-local silent_feeds = require "moonclave.cli.check.silent_feeds"
 
 local HEAD = ([[local fsm = require "moonclave.fsm" { version = 1 }
 local function child(parent, on_delete)
@@ -19,7 +19,7 @@ local function check(source)
     number = number + 1
     expected[#expected + 1] = line:find "%-%-!$" and number or nil
   end
-  for i, one in ipairs(silent_feeds.find(machine, files)) do
+  for i, one in ipairs(analyser.apply({ machine = machine, files = files }, "deletions")) do
     found[i] = one.line
   end
   assert.same(expected, found)

@@ -1,5 +1,5 @@
 -- The trees on which the rules of `moonclave check` follow branches and values.
-local tree = require "moonclave.cli.check.tree"
+local tree = require "moonclave.kit.source.tree"
 
 describe("the tree of a Lua file", function()
   it("has the names of every kind of statement and expression", function()
@@ -24,5 +24,25 @@ describe("the tree of a Lua file", function()
     local values = file.root.body[4].values
     assert.equal("1", tree.value_of(values[1]).value)
     assert.equal(values[2], tree.value_of(values[2]))
+  end)
+
+  it("tells globals from locals, and code from strings and comments", function()
+    local file = tree.parse(
+      "fsm.lua",
+      [==[
+      local a <const>, b = 1, [[
+        x = 1]]
+      function f(a, ...) local function g() return a, h end c.d["e"], b = g() end
+      --[=[ y = 1 ]=] z = 0x1p-4 .. '\'w\''
+      for i, v in next, {} do i = v end repeat local r until r
+      goto l ::l::]==]
+    )
+    local globals, assigned = {}, {}
+    for _, node in ipairs(file.nodes) do
+      if tree.global_of(node) then table.insert(globals, node.name .. node.line) end
+      if node.new_value then table.insert(assigned, (node.name or node.key) .. node.line) end
+    end
+    assert.same({ "f3", "h3", "c3", "z4", "next5" }, globals)
+    assert.same({ "f3", "e3", "b3", "z4", "i5" }, assigned)
   end)
 end)

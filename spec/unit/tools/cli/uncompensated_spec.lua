@@ -1,7 +1,7 @@
 -- The finding of `moonclave check` about a call that states no compensation. In each app, a line
 -- that ends with the comment `--!` must be reported, and no other line.
+local analyser = require "moonclave.cli.check.analyser"
 local fsm = require "moonclave.fsmcore"
-local uncompensated = require "moonclave.cli.check.uncompensated"
 
 local HEAD = 'local fsm = require "moonclave.fsm" { version = 1 } '
 local USE = 'local flows = fsm.use("flows", require "moonclave.workflows") '
@@ -17,7 +17,7 @@ local function check(source, use)
     number = number + 1
     expected[#expected + 1] = line:find "%-%-!$" and number or nil
   end
-  for i, one in ipairs(uncompensated.find(files, machine:names())) do
+  for i, one in ipairs(analyser.apply({ machine = machine, files = files }, "compensations")) do
     found[i] = one.line
   end
   assert.same(expected, found)

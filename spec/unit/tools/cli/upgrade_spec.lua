@@ -4,7 +4,7 @@ local channel = require "moonclave.channel"
 local check = require "moonclave.cli.upgrade.check"
 local check_app = require "moonclave.cli.upgrade.app"
 local fsm = require "moonclave.fsmcore"
-local missing = require "moonclave.cli.check.missing"
+local missing = require "moonclave.cli.check.rules.fsm.missing"
 
 -- Only the program has this module, which returns the files that are built into it.
 package.loaded["moonclave.library"] = {

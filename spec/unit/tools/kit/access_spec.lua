@@ -1,7 +1,7 @@
 -- Access rules that name callers: their errors, how they combine and widen, and a cluster that
 -- enforces them. system/node/security/rules_spec.lua tries every caller on every entry point.
 local access = require "moonclave.worker.access"
-local aliases = require "moonclave.cli.check.aliases"
+local analyser = require "moonclave.cli.check.analyser"
 local fsmcore = require "moonclave.fsmcore"
 local gate = require "moonclave.cli.check.gate"
 local shell = require "support.shell"
@@ -213,7 +213,7 @@ describe("a second name for a function", function()
       return fsm]]
     local bundle = fsmcore.bundle { ["fsm.lua"] = source:format(code) }
     local app = gate.load { bundle = bundle }
-    local finding = aliases(app.files, app.machine:names())[1]
+    local finding = analyser.apply(app, "aliases")[1]
     return finding and gate.stops(finding) and gate.text_of(finding) or ""
   end
 

@@ -106,9 +106,9 @@ describe("an app", function()
   )
 
   it("is told to save a script in UTF-16 as UTF-8", function()
-    local files, findings = { ["fsm.lua"] = "\255\254" .. FSM:gsub(".", "%0\0") }, {}
+    local files = { ["fsm.lua"] = "\255\254" .. FSM:gsub(".", "%0\0") }
     assert.error_matches(function() sim.cluster { app = write(files) } end, "as UTF%-8")
-    source.check(files, findings)
+    local findings = require "moonclave.cli.check.analyser".apply({ files = files }, "syntax")
     assert.matches("as UTF%-8", findings[1].text)
   end)
 

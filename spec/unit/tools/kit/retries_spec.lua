@@ -404,7 +404,6 @@ describe("may_differ", function()
   end)
 
   it("is suggested by moonclave check for a random value or a time", function()
-    local found = {}
     local api = [[
 local started, OPTIONS = os.time(), { may_differ = { "at" } }
 api.routes["POST /r"] = function(request)
@@ -417,7 +416,8 @@ api.routes["POST /r"] = function(request)
   cluster.command("pay", { at = os.time() }) -- check: ignore
 end
 function api.tasks.tick() cluster.command("pay", { at = os.time() }) end]]
-    require "moonclave.cli.check.source".check(files(api), found)
+    local found =
+      require "moonclave.cli.check.analyser".apply({ files = files(api) }, "retries")
     for i, one in ipairs(found) do
       found[i] = one.rule == "retry" and one.text:match 'may_differ = { "(%a+)" }' or one.text
     end

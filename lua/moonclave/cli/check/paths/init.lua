@@ -3,8 +3,7 @@
 local collections = require "moonclave.base.collections"
 local paths = require "moonclave.cli.check.paths.path"
 local runner = require "moonclave.cli.check.paths.runner"
-local source = require "moonclave.cli.check.source"
-local tree = require "moonclave.cli.check.tree"
+local tree = require "moonclave.kit.source.tree"
 local values = require "moonclave.cli.check.paths.values"
 
 ---@type (fun(served: table, tables: table): moonclave.cli.check.path_rule)[]
@@ -17,7 +16,7 @@ local CONTEXT, STATE, field, index = values.CONTEXT, values.STATE, values.field,
 
 ---Where something happens in the source.
 ---@class moonclave.cli.check.site
----@field file moonclave.cli.check.tree
+---@field file source.tree
 ---@field line integer
 ---@field path moonclave.cli.check.path  It changes as the command goes on.
 ---@field is_migration boolean
@@ -177,18 +176,16 @@ local function new_run(files, rules)
   return run
 end
 
----Returns the findings of an app that loads.
----@param files table<string, string>
----@param served table  machine:names()
----@param sql table?  machine:sql()
----@return moonclave.cli.check.finding[]
-return function(files, served, sql)
+---@param subject check.app
+---@param report check.report
+return function(subject, report)
+  local files, served = subject.files, subject.served
   local rules = {}
   for i, new in ipairs(RULES) do
-    rules[i] = new(served, sql and sql.tables or {})
+    rules[i] = new(served, subject.sql.tables)
   end
 
-  local run, declare = new_run(source.own_files(files), rules), served.declare or {}
+  local run, declare = new_run(tree.own_files(files), rules), served.declare or {}
   start(run)
   local app = load_file(run, "fsm.lua")
   run.app = field(app, "commands") and app or run.app
@@ -202,13 +199,9 @@ return function(files, served, sql)
   load_file(run, "api.lua")
   enter_rest(run, true)
 
-  local findings, seen = {}, {}
   for _, rule in ipairs(rules) do
-    rule.finish(function(site, name, text)
-      local where = ("%s:%d %s"):format(site.file.path, site.line, text)
-      if not seen[where] then tree.report(findings, site.file, site.line, name, text) end
-      seen[where] = true
-    end)
+    rule.finish(
+      function(site, name, text) report({ path = site.file.path, line = site.line }, name, text) end
+    )
   end
-  return findings
 end

@@ -75,7 +75,7 @@ local function is_beside(part)
   if part.kind == "-" and values.name_of(part[1]) == "ctx.time" and part[2] then return true end
   if part.kind == "-" and not part[2] then part = part[1] end
   local text = values.name_of(part) or tostring(part.constant)
-  -- reader.lua leaves the digits of the escapes \255 and \xff.
+  -- parser.lua leaves the digits of the escapes \255 and \xff.
   return part.kind == "+" or text:find "^math%." or BEYOND_TEXTS[text]
 end
 

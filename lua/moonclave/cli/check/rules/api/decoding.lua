@@ -1,8 +1,7 @@
 -- Finds json.decode of a part of a request. The client could send {"$float":"nan"}, and NaN passes
 -- every check of the form `if amount <= 0 or amount > balance then error(...) end`.
 local collections = require "moonclave.base.collections"
-local position_in = require "moonclave.cli.check.api.program".position_in
-local tree = require "moonclave.cli.check.tree"
+local tree = require "moonclave.kit.source.tree"
 
 local TEXT = 'json.decode turns a client\'s {"$float":"nan"} into NaN, which passes checks with < '
   .. "and >: declare the route's `body`, or use request:json() or json.decode_plain"
@@ -23,23 +22,23 @@ local TRANSFORMS = collections.set {
 }
 
 -- Returns the expressions that may have given a variable its value.
-local function sources_of_variable(app, variable)
-  local value, owner = variable.value, app.functions[variable.scope]
-  local list = { value and (value.of or value) or app.later_results[variable] }
+local function sources_of_variable(search, variable)
+  local value, owner = variable.value, search.functions[variable.scope]
+  local list = { value and (value.of or value) or search.later_results[variable] }
   for _, statement in ipairs(variable.assigned) do
-    for position, target in ipairs(statement.targets) do
-      list[#list + 1] = target.variable == variable and statement.values[position] or nil
+    for _, target in ipairs(statement.targets) do
+      list[#list + 1] = target.variable == variable and target.new_value or nil
     end
   end
-  local position = position_in(variable.scope.parameters, variable)
-  for _, call in ipairs(position and app.program.callers[owner] or {}) do
+  local position = tree.position_in(variable.scope.parameters, variable)
+  for _, call in ipairs(position and search.program.callers[owner] or {}) do
     list[#list + 1] = call.arguments[position]
   end
   return list
 end
 
 local function sources_of_call(call)
-  if not (call.callee and call.callee.scope) then
+  if not call.callee.scope then
     local library = call.name and call.name:match "^%w+"
     if TRANSFORMS[call.name] or TRANSFORMS[library] then return call.arguments end
     return { call.node.method and call.node.target }
@@ -52,22 +51,22 @@ local function sources_of_call(call)
   return list
 end
 
-local function is_from_client(app, node, seen)
+local function is_from_client(search, node, seen)
   if seen[node.variable or node] then return false end
   seen[node.variable or node] = true
-  if app.requests[node.variable] then return true end
+  if search.requests[node.variable] then return true end
 
   local sources = { node.operator ~= "and" and node.left or node.operand or node.right }
   sources[#sources + 1] = node.right
   if node.variable then
-    sources = sources_of_variable(app, node.variable)
+    sources = sources_of_variable(search, node.variable)
   elseif node.kind == "index" then
     sources = { not TRUSTED[node.key] and node.base or nil }
   elseif node.kind == "call" then
-    sources = sources_of_call(app.program.calls[node])
+    sources = sources_of_call(search.program.calls[node])
   end
   for _, source in ipairs(sources) do
-    if is_from_client(app, source, seen) then return true end
+    if is_from_client(search, source, seen) then return true end
   end
   return false
 end
@@ -75,10 +74,10 @@ end
 -- Returns the set of the parameters that receive a request. A handler that is registered in a way
 -- that this cannot follow is known by the usual name of its parameter.
 local function requests_of(program)
-  local requests, entries = {}, program:values_under "route_middleware"
-  collections.append(entries, collections.pluck(program:routes(), "node"))
-  local of_actions = program:reach(program:values_under "actions")
-  for _, node in ipairs(program.nodes) do
+  local requests, entries = {}, program:values_under(program.api, "route_middleware")
+  collections.append(entries, program:routes())
+  local of_actions = program:reach(program:values_under(program.api, "actions"))
+  for _, node in ipairs(program.api.nodes) do
     local first = node.scope and node.scope.parameters[1]
     local is_entry = first and not program.callers[node] and not of_actions[node]
     local is_authenticate = is_entry and (node.scope.name or ""):find "authenticate$"
@@ -95,21 +94,21 @@ local function requests_of(program)
   return requests
 end
 
----@param program moonclave.cli.check.api.program
----@param report moonclave.cli.check.api.report
-return function(program, report)
-  local app = { program = program, requests = requests_of(program) }
-  app.functions, app.later_results = {}, {}
-  for _, node in ipairs(program.nodes) do
-    if node.scope then app.functions[node.scope] = node end
+---@param app check.app
+---@param report check.report
+return function(app, report)
+  local program = app.program
+  local search = { program = program, requests = requests_of(program) }
+  search.functions, search.later_results = {}, {}
+  for _, node in ipairs(program.api.nodes) do
+    if node.scope then search.functions[node.scope] = node end
     for _, variable in ipairs(node.kind == "local" and node.variables or {}) do
-      app.later_results[variable] = node.values[#node.values]
+      search.later_results[variable] = node.values[#node.values]
     end
   end
 
-  for _, node in ipairs(program.nodes) do
-    local call = program.calls[node]
-    local text = call and call.name == "json.decode" and call.arguments[1]
-    if text and is_from_client(app, text, {}) then report(node, "decode", TEXT) end
+  for _, call in ipairs(program.api.calls) do
+    local text = call.name == "json.decode" and call.arguments[1]
+    if text and is_from_client(search, text, {}) then report(call.node, "decode", TEXT) end
   end
 end

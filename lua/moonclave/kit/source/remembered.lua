@@ -4,16 +4,16 @@ local TEXT_BYTES_MAX = 1 << 20
 
 ---Returns a function that calls `compute` only once for each text. Callers share the result.
 ---@generic T
----@param compute fun(text: string): T
----@return fun(text: string): T
+---@param compute fun(text: string, ...): T
+---@return fun(text: string, ...): T
 return function(compute)
   local results, bytes = {}, 0
-  return function(text)
+  return function(text, ...)
     if results[text] == nil then
       if bytes > TEXT_BYTES_MAX then
         results, bytes = {}, 0
       end
-      results[text], bytes = compute(text), bytes + #text
+      results[text], bytes = compute(text, ...), bytes + #text
     end
     return results[text]
   end

@@ -1,7 +1,8 @@
 -- Finds a PATCH route on whose way a client's null turns into an omitted field: in the declared
 -- body, or in the declared arguments of the command that receives the body.
+local collections = require "moonclave.base.collections"
 local names = require "moonclave.base.names"
-local tree = require "moonclave.cli.check.tree"
+local tree = require "moonclave.kit.source.tree"
 local types = require "moonclave.sandbox.types"
 
 local OF_BODY = "%s cannot tell whether `%s` is omitted or null: declare its body and its "
@@ -45,54 +46,55 @@ local function lost_field(program, route, node, record)
   end
 end
 
-local function check_commands(program, route, report)
-  local reached = program:reach { route.node }
-  route.requests = {}
-  for _, handler in ipairs(program:functions_of(route.node)) do
+-- `value` is the route, and `body` is the type of its body.
+local function check_commands(app, value, body, report)
+  local program, route = app.program, { body = body, requests = {} }
+  for _, handler in ipairs(program:functions_of(value)) do
     route.requests[handler.scope.parameters[1] or handler] = true
   end
 
-  for _, node in ipairs(program.nodes) do
-    local call = reached[node] and program.calls[node]
-    if call and call.name == "cluster.command" and call.arguments[2] then
-      local command = program:resolve(call.arguments[1]).value
-      local record = types.arguments_of(program.declare[command])
+  local reached = program:reach { value }
+  for _, call in ipairs(program.api.calls) do
+    if reached[call.node] and call.name == "cluster.command" and call.arguments[2] then
+      local command = program:constant(call.arguments[1])
+      local record = types.arguments_of((app.served.declare or {})[command])
       local field = record and lost_field(program, route, call.arguments[2], record)
-      if field then report(node, "patch", OF_COMMAND:format(command, field), command) end
+      if field then
+        report(call.node, "patch", OF_COMMAND:format(command, field), { identity = command })
+      end
     end
   end
 end
 
 -- A pattern that is computed has no place of its own, so the word PATCH stands for it.
 local function place_of(program, pattern)
-  for _, route in ipairs(program:routes()) do
-    if route.pattern == pattern then return route.node end
-  end
-  for _, node in ipairs(program.nodes) do
-    if (node.value or ""):find "^PATCH ?/?$" then return node end
-  end
-  return program.roots["api.lua"]
+  local function is_word(node) return (node.value or ""):find "^PATCH ?/?$" end
+  return program.api.named[pattern][1]
+    or collections.filter(program.api.nodes, is_word)[1]
+    or program.roots["api.lua"]
 end
 
----@param program moonclave.cli.check.api.program
----@param report moonclave.cli.check.api.report
-return function(program, report)
-  for _, pattern in ipairs(names.of(program.route_types)) do
-    local body = pattern:find "^PATCH " and program.route_types[pattern].body or {}
+---@param app check.app
+---@param report check.report
+return function(app, report)
+  local program = app.program
+  for _, pattern in ipairs(names.of(app.route_types)) do
+    local body = pattern:find "^PATCH " and app.route_types[pattern].body or {}
     for _, name in ipairs(names.of(body.fields or {})) do
       if loses_null(body, body.fields[name]) then
-        report(place_of(program, pattern), "patch", OF_BODY:format(pattern, name), pattern)
+        local text = OF_BODY:format(pattern, name)
+        report(place_of(program, pattern), "patch", text, { identity = pattern })
         break
       end
     end
   end
 
   for _, route in ipairs(program:routes()) do
-    if route.pattern and route.pattern:find "^PATCH " then
-      local value = program:resolve(route.node)
+    if (route.field or ""):find "^PATCH " then
+      local value = program:resolve(route)
       local has_none = value.kind == "function" or value.fields and not value.fields.body
-      route.body = (program.route_types[route.pattern] or {}).body or has_none and UNDECLARED
-      check_commands(program, route, report)
+      local body = (app.route_types[route.field] or {}).body or has_none and UNDECLARED
+      check_commands(app, route, body, report)
     end
   end
 end

@@ -1,15 +1,15 @@
--- Parses Lua source and reports names, assignments, calls and fields to a listener, in source
--- order. The source must compile, so this parser reports no syntax errors of its own.
+-- Parses Lua source. The source must compile, so this parser reports no syntax errors of its own.
 --
 -- An expression is a table with `kind` and `line`. Its other fields depend on the kind:
 --   "name"      name, variable (nil for a global)
 --   "index"     base, key (the text of a constant key, or nil), subscript (the expression in [ ])
 --   "call"      target, arguments, method
---   "table"     items, fields (the items with a constant key, by key), subscripts
+--   "table"     items, fields (the items with a constant key, by key), subscripts. Each item
+--               has that key as its `field`, and the table as its `owner`
 --   "function"  scope, body
 --   "value"     value (the text of a constant), type ("number" or "string")
 --   "other"     operator, with left and right or with operand; or word ("nil", "true", "false" or
---               "..."); or only operand, for a call in parentheses
+--               "...") and offset (of its first byte); or only operand, for a call in parentheses
 --
 -- A body is a list of statements. A statement is a call, or else has one of these kinds:
 --   "local"     variables, values
@@ -24,10 +24,9 @@
 --
 -- A variable is { name, line, scope, value, assigned }, where `value` is its initial value, and
 -- `assigned` lists the "assign" statements that change it. A scope describes a function as
--- { parent, line, parameters, name }, with the name as it is written. `parent` is nil for the file
--- itself.
+-- { parent, line, parameters, is_vararg, name }, with the name as it is written. `parent` is nil
+-- for the file itself.
 local keywords = require "moonclave.base.printer".keywords
-local remembered = require "moonclave.cli.check.remembered"
 local set = require "moonclave.base.collections".set
 
 local M = {}
@@ -77,8 +76,9 @@ local function scan(text, at)
   return symbol, at + #symbol - 1
 end
 
--- Returns the tokens as a list of { type, text, line }, whose field `comments` has those by line.
-local tokens_of = remembered(function(text)
+-- Returns the tokens as a list of { type, text, line, offset }. Its field `comments` has the
+-- comments by line.
+function M.tokens(text)
   local list, count = { comments = {} }, 0
   local at = text:find "^#" and (text:find("\n", 1, true) or #text + 1) or 1
   local line, line_end = 1, text:find("\n", 1, true)
@@ -99,16 +99,14 @@ local tokens_of = remembered(function(text)
       list.comments[line] = value
     else
       count = count + 1
-      list[count] = { type = kind, text = value, line = line }
+      list[count] = { type = kind, text = value, line = line, offset = first }
     end
     at = last + 1
   end
 
   list[count + 1] = { type = "end of file", text = "", line = line }
   return list
-end)
-
-M.tokens = tokens_of
+end
 
 -- ---- the grammar ----
 
@@ -138,16 +136,7 @@ local BINARY = {
   ["or"] = { 1, 1 },
 }
 local UNARY_PRIORITY = 12
-local BLOCK_ENDS = {
-  ["end"] = true,
-  ["else"] = true,
-  ["elseif"] = true,
-  ["until"] = true,
-  ["end of file"] = true,
-}
-
-local reader = {}
-reader.__index = reader
+local BLOCK_ENDS = set { "end", "else", "elseif", "until", "end of file" }
 
 local function peek(self) return self.tokens[self.at].type end
 
@@ -163,11 +152,6 @@ end
 local function accept(self, kind)
   if peek(self) ~= kind then return nil end
   return take(self)
-end
-
-local function say(self, what, ...)
-  local heard = self.listener[what]
-  if heard then heard(self.listener, ...) end
 end
 
 local function declare(self, name, line, value)
@@ -195,10 +179,8 @@ local function close(self) self.block = self.block.outer end
 local expression, statements
 
 local function name_expression(self, token)
-  local node =
-    { kind = "name", name = token.text, line = token.line, variable = find(self, token.text) }
-  say(self, "name", node)
-  return node
+  local name = token.text
+  return { kind = "name", name = name, line = token.line, variable = find(self, name) }
 end
 
 -- Reads a function's parameters and body, after `function` and its name.
@@ -211,7 +193,8 @@ local function body(self, line, name, is_method)
   if is_method then scope.parameters[1] = declare(self, "self", line) end
   take(self, "(")
   while peek(self) ~= ")" do
-    if not accept(self, "...") then
+    scope.is_vararg = accept(self, "...") ~= nil
+    if not scope.is_vararg then
       local token = take(self, "name")
       scope.parameters[#scope.parameters + 1] = declare(self, token.text, token.line)
     end
@@ -219,7 +202,6 @@ local function body(self, line, name, is_method)
   end
   take(self, ")")
 
-  say(self, "enter", scope)
   node.body = statements(self)
   take(self, "end")
   close(self)
@@ -244,15 +226,11 @@ local function constructor(self)
       take(self, "=")
     end
 
-    local line = self.tokens[self.at].line
     self.naming = key
     local item = expression(self)
-    self.naming = nil
+    self.naming, item.field, item.owner = nil, key, node
     node.items[#node.items + 1] = item
-    if key then
-      node.fields[key] = item
-      say(self, "field", key, line, item)
-    end
+    if key then node.fields[key] = item end
     if not (accept(self, ",") or accept(self, ";")) then break end
   end
 
@@ -292,7 +270,6 @@ local function suffixed(self)
     if kind == "." then
       take(self)
       node = { kind = "index", base = node, key = take(self, "name").text, line = line }
-      say(self, "index", node)
     elseif kind == "[" then
       take(self)
       local key = expression(self)
@@ -304,7 +281,6 @@ local function suffixed(self)
         subscript = key,
         line = line,
       }
-      say(self, "index", node)
     elseif kind == ":" then
       take(self)
       local method = take(self, "name").text
@@ -315,10 +291,8 @@ local function suffixed(self)
         arguments = arguments(self),
         line = line,
       }
-      say(self, "call", node)
     elseif kind == "(" or kind == "string" or kind == "{" then
       node = { kind = "call", target = node, arguments = arguments(self), line = line }
-      say(self, "call", node)
     else
       return node
     end
@@ -333,7 +307,7 @@ local function simple(self)
     return { kind = "value", value = token.text, type = kind, line = token.line }
   elseif kind == "nil" or kind == "true" or kind == "false" or kind == "..." then
     take(self)
-    return { kind = "other", word = kind, line = token.line }
+    return { kind = "other", word = kind, line = token.line, offset = token.offset }
   elseif kind == "{" then
     return constructor(self)
   elseif kind == "function" then
@@ -372,7 +346,6 @@ function expression(self, limit)
       right = right,
       operator = operator.type,
     }
-    say(self, "binary", node)
     operator = self.tokens[self.at]
   end
   return node
@@ -442,7 +415,6 @@ statement["for"] = function(self)
   end
   take(self) -- `=` or `in`
   local values = expressions(self)
-  say(self, "results", #names, values)
   take(self, "do")
   open(self)
   local node = { kind = "for", variables = {}, values = values }
@@ -475,9 +447,7 @@ statement["function"] = function(self)
     node = { kind = "index", base = node, key = key, line = line }
     text = text .. "." .. key
   end
-  local value = body(self, line, text, is_method)
-  say(self, "assign", node, value, self.scope)
-  return assignment({ node }, { value })
+  return assignment({ node }, { body(self, line, text, is_method) })
 end
 
 statement["local"] = function(self)
@@ -499,7 +469,6 @@ statement["local"] = function(self)
   until not accept(self, ",")
 
   local values = accept(self, "=") and expressions(self) or {}
-  say(self, "results", #names, values)
   local node = { kind = "local", variables = {}, values = values }
   for i, token in ipairs(names) do
     node.variables[i] = declare(self, token.text, token.line, values[i])
@@ -529,20 +498,14 @@ statement["::"] = function(self)
   take(self, "::")
 end
 
--- Reads a call or an assignment. Names on the left are read first, so a listener gets them as
--- names, then as assigned.
+-- Reads a call or an assignment.
 local function expression_statement(self)
   local targets = { suffixed(self) }
   while accept(self, ",") do
     targets[#targets + 1] = suffixed(self)
   end
   if not accept(self, "=") then return targets[1] end
-  local values = expressions(self)
-  say(self, "results", #targets, values)
-  for i, target in ipairs(targets) do
-    say(self, "assign", target, values[i], self.scope)
-  end
-  return assignment(targets, values)
+  return assignment(targets, expressions(self))
 end
 
 function statements(self)
@@ -556,23 +519,16 @@ function statements(self)
   return list
 end
 
----Parses `text` and calls the listener's methods: name(node), index(node), call(node), field(key,
----line, value), assign(target, value, scope), enter(scope), binary(node), and results(count,
----values) for the variables of a declaration, an assignment or a loop.
 ---@param text string
----@param listener table
----@return table<integer, string> comments  by line
 ---@return table root  the file as an expression of the kind "function"; tree.lua walks it
-function M.read(text, listener)
-  local tokens = tokens_of(text)
+---@return table<integer, string> comments  by line
+function M.parse(text)
   local file = { parameters = {}, line = 1 }
-  local self =
-    setmetatable({ tokens = tokens, at = 1, listener = listener, scope = file }, reader)
-  listener.reader = self
+  local self = { tokens = M.tokens(text), at = 1, scope = file }
   open(self)
   local root = { kind = "function", line = 1, scope = file, body = statements(self) }
   take(self, "end of file")
-  return tokens.comments, root
+  return root, self.tokens.comments
 end
 
 ---Returns the first line on which a string has bytes that are not UTF-8, and the advice. Clients
@@ -581,14 +537,11 @@ end
 ---@return integer? line
 ---@return string? problem
 function M.find_other_encoding(text)
-  for _, token in ipairs(utf8.len(text) and {} or tokens_of(text)) do
+  for _, token in ipairs(utf8.len(text) and {} or M.tokens(text)) do
     if not utf8.len(token.text) then
       return token.line, "this string is not UTF-8: save the file as UTF-8"
     end
   end
 end
-
----Returns the function that is being read now, while the listener is called.
-function M.scope(listener) return listener.reader.scope end
 
 return M

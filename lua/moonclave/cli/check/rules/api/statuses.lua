@@ -2,8 +2,7 @@
 -- Those statuses tell the client to send the request again. The node changes them to 504 in an
 -- error that is raised, but never in a response that is returned.
 local collections = require "moonclave.base.collections"
-local position_in = require "moonclave.cli.check.api.program".position_in
-local tree = require "moonclave.cli.check.tree"
+local tree = require "moonclave.kit.source.tree"
 
 local TEXT = "this can return 429 or 503 after a command was applied, so that the client repeats "
   .. "it: raise the error with error(err) instead, and give it its form in api.format_error"
@@ -73,12 +72,12 @@ local function follows_effect(program, node, within, seen)
   local parent = node.parent
   if seen[node] or not parent or not within[node] then return false end
   seen[node] = true
-  for position = 1, (position_in(parent.body, node) or 0) - 1 do
+  for position = 1, (tree.position_in(parent.body, node) or 0) - 1 do
     if leaves_effect(program, parent.body[position]) then return true end
   end
   if
     parent.kind == "for"
-    and position_in(parent.body, node)
+    and tree.position_in(parent.body, node)
     and not exits(program, parent.body)
   then
     if has_effect(program, parent.body) then return true end
@@ -186,7 +185,7 @@ local function scan_return(case, statement, depth)
   local status = first and value_in(case, first)
   if DENIALS[tostring(status)] then return case.report(statement, "late status", TEXT) end
 
-  local scope = call and call.callee and call.callee.scope
+  local scope = call and call.callee.scope
   for position, argument in ipairs(scope and depth < 3 and call.arguments or {}) do
     if case.err and case.program:resolve(argument).variable == case.err then
       local inner = collections.merge({}, case)
@@ -220,10 +219,10 @@ end
 -- begin with the rest of that `if`.
 local function statements_after(node)
   local parent = node.parent
-  local position = position_in(parent.body, node)
+  local position = tree.position_in(parent.body, node)
   if position then return { table.unpack(parent.body, position + 1) } end
   local list = statements_after(parent)
-  position = position_in(parent.branches, node)
+  position = tree.position_in(parent.branches, node)
   if position then
     table.insert(list, 1, { branches = { table.unpack(parent.branches, position) } })
   end
@@ -233,14 +232,12 @@ end
 -- Returns true if middleware treats some requests differently before it calls `next`. The routes
 -- that reach the call are then not known. An exception for a single path does not count.
 local function is_selective(program, call)
-  local found = false
-  tree.walk(tree.function_of(call.node), function(node)
+  return tree.has(call.node.within, function(node)
     local condition = node.line <= call.node.line and node.condition
-    if not condition or not is_opaque({ program = program }, condition) then return end
+    if not condition or not is_opaque({ program = program }, condition) then return false end
     local is_exception = condition.operator == "==" and condition.left.key ~= "method"
-    found = found or not is_exception or program:reach(node.body)[call.node]
+    return not is_exception or program:reach(node.body)[call.node]
   end)
-  return found
 end
 
 -- Scans the statements after a call, for each of some errors that the call may have caught.
@@ -256,7 +253,7 @@ end
 -- Returns the set of the parameters `next` of the app's middleware.
 local function next_parameters(program)
   local set = {}
-  for _, entry in ipairs(program:values_under "route_middleware") do
+  for _, entry in ipairs(program:values_under(program.api, "route_middleware")) do
     local value = program:resolve(entry)
     local factory = program.calls[value] and program.calls[value].callee
     local last = factory and factory.body and factory.body[#factory.body]
@@ -283,19 +280,17 @@ local function late_errors(program, call, routes, is_next)
   return collections.append(errors, is_late and TRY_AGAIN or {})
 end
 
----@param program moonclave.cli.check.api.program
----@param report moonclave.cli.check.api.report
-return function(program, report)
+---@param app check.app
+---@param report check.report
+return function(app, report)
+  local program = app.program
   local nexts, routes = next_parameters(program), {}
   for i, route in ipairs(program:routes()) do
-    routes[i] =
-      { nodes = program:reach { route.node }, has_effect = has_effect(program, { route.node }) }
+    routes[i] = { nodes = program:reach { route }, has_effect = has_effect(program, { route }) }
   end
 
-  for _, node in ipairs(program.nodes) do
-    local call = program.calls[node]
-    local is_next = call and call.callee and nexts[call.callee.variable]
-    local is_judged = call ~= nil and call.protector ~= nil
+  for _, call in ipairs(program.api.calls) do
+    local is_next, is_judged = nexts[call.callee.variable], call.protector ~= nil
     if is_next then is_judged = not is_selective(program, call) end
     if is_judged then
       scan_after(program, call, late_errors(program, call, routes, is_next), report)

@@ -5,8 +5,7 @@
 -- "body" as text or parsed, or some "content" of that. Testing the content, as in
 -- `assert(reply.ok)`, is as good as reading the status.
 local collections = require "moonclave.base.collections"
-local position_in = require "moonclave.cli.check.api.program".position_in
-local tree = require "moonclave.cli.check.tree"
+local tree = require "moonclave.kit.source.tree"
 
 local TEXT = "the status of this response is never read, so an answer such as 500 counts as a "
   .. 'success: write assert(response.status < 300, "..."), or log the status if any will do'
@@ -44,12 +43,12 @@ end
 
 -- Returns the place of a value in a list of expressions, or nil if the list drops it.
 local function place_in(list, value)
-  local at = position_in(list, value.node)
+  local at = tree.position_in(list, value.node)
   return at and (value.position == 1 or at == #list) and at + value.position - 1 or nil
 end
 
 local function is_argument_checked(search, call, value)
-  local at, scope = place_in(call.arguments, value), call.callee and call.callee.scope
+  local at, scope = place_in(call.arguments, value), call.callee.scope
   if not at then return false end
   if scope and scope.parameters[at] then
     value = moved(value, value.node)
@@ -66,8 +65,7 @@ local function is_argument_checked(search, call, value)
 end
 
 local function is_return_checked(search, statement, value)
-  local at, via, owner =
-    place_in(statement.values, value), value.via, tree.function_of(statement)
+  local at, via, owner = place_in(statement.values, value), value.via, statement.within
   if at and via and via.call.callee == owner then
     local result = result_of(via.call, value, at)
     result.via = via.outer
@@ -117,7 +115,7 @@ end
 
 -- Returns true if the workflows that receive an action's result may check it.
 local function is_checked_by_workflow(program, returned)
-  for _, node in ipairs(program.fsm_nodes) do
+  for _, node in ipairs(program.fsm.nodes) do
     if node.key == "call" or node.method == "parallel" then return true end
     if node.method == "call" then
       local name = program:resolve(node.arguments[1] or node).value
@@ -131,52 +129,52 @@ local function is_checked_by_workflow(program, returned)
 end
 
 local function precedes_command(program, node)
-  local found = false
-  tree.walk(tree.function_of(node), function(other)
-    local call = program.calls[other]
-    found = found or call ~= nil and call.name == "cluster.command" and other.line >= node.line
-  end)
-  return found
+  return tree.has(
+    node.within,
+    function(other)
+      return (program.calls[other] or {}).name == "cluster.command" and other.line >= node.line
+    end
+  )
 end
 
 -- Reports the call that yields a value, unless the value is checked. If a function returns it
 -- unchecked, each call of that function is judged instead.
-local function judge(app, value)
-  local program, node = app.program, value.node
+local function judge(job, value)
+  local program, node = job.program, value.node
   local search = { program = program, seen = {}, returns = {} }
-  if app.judged[node] or is_checked(search, value) then return end
-  app.judged[node] = true
+  if job.judged[node] or is_checked(search, value) then return end
+  job.judged[node] = true
 
   local is_lost = not search.returns[1]
   for _, returned in ipairs(search.returns) do
-    if app.actions[returned.owner] then
+    if job.actions[returned.owner] then
       is_lost = is_lost or not is_checked_by_workflow(program, returned)
     end
     for _, call in ipairs(program.callers[returned.owner] or {}) do
-      judge(app, result_of(call, returned, returned.position))
+      judge(job, result_of(call, returned, returned.position))
     end
   end
 
   -- `pcall(http.request, ...)` as a statement says that nothing about the outcome matters.
-  local is_optional = program.calls[node].protector and position_in(node.parent.body, node)
-  local matters = app.of_actions[node] or precedes_command(program, node)
-  if is_lost and matters and not is_optional then app.report(node, "response", TEXT) end
+  local is_optional = program.calls[node].protector and tree.position_in(node.parent.body, node)
+  local matters = job.of_actions[node] or precedes_command(program, node)
+  if is_lost and matters and not is_optional then job.report(node, "response", TEXT) end
 end
 
----@param program moonclave.cli.check.api.program
----@param report moonclave.cli.check.api.report
-return function(program, report)
-  local actions = program:values_under "actions"
-  local app = { program = program, report = report, actions = {}, judged = {} }
-  app.of_actions = program:reach(actions)
+---@param app check.app
+---@param report check.report
+return function(app, report)
+  local program = app.program
+  local actions = program:values_under(program.api, "actions")
+  local job = { program = program, report = report, actions = {}, judged = {} }
+  job.of_actions = program:reach(actions)
   for _, action in ipairs(actions) do
-    app.actions[program:resolve(action)] = true
+    job.actions[program:resolve(action)] = true
   end
 
-  for _, node in ipairs(program.nodes) do
-    local call = program.calls[node]
-    if call and call.name == "http.request" then
-      judge(app, result_of(call, { part = "response" }, 1))
+  for _, call in ipairs(program.api.calls) do
+    if call.name == "http.request" then
+      judge(job, result_of(call, { part = "response" }, 1))
     end
   end
 end

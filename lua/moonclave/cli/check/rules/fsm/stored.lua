@@ -2,7 +2,7 @@
 -- stored in two places, and an element that is set to nil in a stored list. Made-up arguments often
 -- fail a command's checks, and a first deploy has no real calls.
 local collections = require "moonclave.base.collections"
-local tree = require "moonclave.cli.check.tree"
+local tree = require "moonclave.kit.source.tree"
 
 -- This is the text of src/replicated/fsm/handles/sharing.c, so that a line is reported only once.
 local SHARED = "a table is stored in a second place in the state, so later commands see two "
@@ -14,68 +14,44 @@ local ORDERS = collections.set { "<", "<=", ">", ">=" }
 
 -- ---- places in the state ----
 
-local function is_parameter(variable, position)
-  return variable and variable.scope.parameters[position] == variable
-end
-
 -- Returns a text such as "state.users.*" for an expression within the state, or nil.
-local function place_of(node)
+local function place_of(program, node)
   local value = tree.value_of(node)
-  if value.operator == "or" then return place_of(value.left) end
-  if value.kind == "index" then
-    local base = place_of(value.base)
-    return base and base .. "." .. (value.key or "*")
-  end
-
-  return value.variable and value.variable.is_state and "state" or nil
+  if value.operator == "or" then return place_of(program, value.left) end
+  local base = value.base and place_of(program, value.base)
+  if base then return base .. "." .. (value.key or "*") end
+  return program.roles[value.variable] == "state" and "state" or nil
 end
 
--- Marks the first parameter of each command and query, and that of a helper if it is named `state`.
-local function mark_state(file)
-  local _, is_handler = tree.handlers(file.nodes)
-  for _, node in ipairs(file.nodes) do
-    local first = node.scope and node.scope.parameters[1]
-    if first then first.is_state = is_handler[node] or first.name == "state" end
-  end
-end
-
-local function calls(node, name)
-  local target = node.kind == "call" and node.target
-  return target and target.key == name and target.base.name == "table" and node.arguments[1]
-end
-
--- Returns a list of { node, body, list, place, value, target }: the statements that put a value,
--- or nil, into the table `list` of the state.
-local function writes_of(file)
-  local writes = {}
-  local function add(node, list, value, target)
-    local owner = place_of(list)
-    if not owner then return end
-    local write = { node = node, list = owner, value = value, target = target }
-    write.place, write.body =
-      owner .. "." .. (target and target.key or "*"), tree.function_of(node)
-    writes[#writes + 1] = write
+-- Returns a list of { node, list, place, value, target, holder, siblings }: the statements that put
+-- a value, or nil, into the table `list` of the state. `siblings` are those of the same function.
+local function writes_of(program, file)
+  local writes, by_function = {}, {}
+  local function add(node, holder, value, target)
+    local list = holder and place_of(program, holder)
+    if not list then return end
+    local write = { node = node, list = list, value = value, target = target, holder = holder }
+    write.place = list .. "." .. (target and target.key or "*")
+    write.siblings = collections.append(by_function[node.within] or {}, { write })
+    writes[#writes + 1], by_function[node.within] = write, write.siblings
   end
 
   for _, node in ipairs(file.nodes) do
-    if calls(node, "insert") then
-      add(node, node.arguments[1], node.arguments[#node.arguments])
+    local call = program.calls[node] or {}
+    if call.name == "table.insert" then
+      add(node, call.arguments[1], call.arguments[#call.arguments])
     end
-    if calls(node, "remove") then add(node, node.arguments[1]) end
-    for i, target in ipairs(node.targets or {}) do
-      if target.base then add(node, target.base, node.values[i], target) end
-    end
+    if call.name == "table.remove" then add(node, call.arguments[1]) end
+    if node.new_value then add(node.parent, node.base, node.new_value, node) end
   end
   return writes
 end
 
 -- Returns true if the function has another write that may replace or remove what `write` has done.
-local function is_revised(write, writes, is_revision)
-  for _, other in ipairs(writes) do
-    if other ~= write and other.body == write.body then
-      local covers = (write.place .. "."):sub(1, #other.place + 1) == other.place .. "."
-      if covers and is_revision(other) then return true end
-    end
+local function is_revised(write, is_revision)
+  for _, other in ipairs(write.siblings) do
+    local covers = (write.place .. "."):sub(1, #other.place + 1) == other.place .. "."
+    if other ~= write and covers and is_revision(other) then return true end
   end
   return false
 end
@@ -135,13 +111,12 @@ local function is_repeated(write, variable)
   local loop = write.node.parent
   if loop.kind ~= "for" or variable.line >= loop.line or may_exit(loop) then return false end
   local own = collections.set(loop.variables)
-  local target = write.target or write.node.arguments[1]
-  return tree.has(target, function(node) return own[node.variable] end)
+  return tree.has(write.target or write.holder, function(node) return own[node.variable] end)
 end
 
 -- Returns the new table that a write stores: its variable, or else its constructor. The write may
 -- also read the table from where an earlier one has stored it, as in `b[mail] = a[id]`.
-local function table_of(write, writes)
+local function table_of(write)
   local read = write.value and tree.value_of(write.value)
   if not (read and read.base) then
     return new_table_in(write.value) or read == write.value and read and read.items and read
@@ -149,8 +124,8 @@ local function table_of(write, writes)
 
   -- If the function writes to that place twice, the table may have moved.
   local only
-  for _, other in ipairs(writes) do
-    if other.body == write.body and is_same(other.target, read) then
+  for _, other in ipairs(write.siblings) do
+    if is_same(other.target, read) then
       if only then return nil end
       only = other
     end
@@ -161,10 +136,10 @@ local function table_of(write, writes)
   return is_before and only.stored
 end
 
-local function check_sharing(file, writes, findings)
+local function check_sharing(writes, report)
   local stores = {}
   for _, write in ipairs(writes) do
-    local variable = table_of(write, writes)
+    local variable = table_of(write)
     write.stored = variable
     local function removes(other)
       local is_later = other.node.line >= write.node.line
@@ -172,13 +147,13 @@ local function check_sharing(file, writes, findings)
         and (other.place ~= write.place or not other.value or other.value.word == "nil")
     end
 
-    if variable and not is_revised(write, writes, removes) then
+    if variable and not is_revised(write, removes) then
       local is_shared = is_repeated(write, variable)
       for _, earlier in ipairs(stores[variable] or {}) do
         local is_again = write.target and is_same(write.target, earlier.target)
         is_shared = is_shared or not is_again and follows(earlier.node, write.node)
       end
-      if is_shared then tree.report(findings, file, write.node.line, "shared", SHARED) end
+      if is_shared then report(write.node, "shared", SHARED) end
       stores[variable] = collections.append(stores[variable] or {}, { write })
     end
   end
@@ -200,37 +175,33 @@ local function picks_elements(write, variable)
   )
 end
 
-local function check_holes(file, writes, findings)
+local function check_holes(program, file, writes, report)
   local is_list = {}
   for _, node in ipairs(file.nodes) do
-    local is_walked = node.kind == "call" and node.target.name == "ipairs" and node.arguments[1]
-    is_list[is_walked and place_of(is_walked) or ""] = true
+    local call = program.calls[node]
+    local walked = call and call.name == "ipairs" and call.arguments[1]
+    is_list[walked and place_of(program, walked) or ""] = true
   end
 
   for _, write in ipairs(writes) do
     local subscript = write.target and write.target.subscript
     local key = subscript and tree.value_of(subscript)
     if key and is_list[write.list] and write.value and write.value.word == "nil" then
-      local is_inner = key.base and is_parameter(key.base.variable, 2)
+      local arguments = key.base and key.base.variable
+      local is_inner = arguments and arguments.scope.parameters[2] == arguments
         or key.variable and picks_elements(write, key.variable)
       local function refills(other) return not other.value or other.value.word ~= "nil" end
-      if is_inner and not is_revised(write, writes, refills) then
-        tree.report(findings, file, write.node.line, "holes", HOLE)
-      end
+      if is_inner and not is_revised(write, refills) then report(write.node, "holes", HOLE) end
     end
   end
 end
 
----Returns the findings in a file of the state machine.
----@param path string
----@param text string
----@return moonclave.cli.check.finding[]
-return function(path, text)
-  local file, findings = tree.parse(path, text), {}
-  if not file then return findings end
-  mark_state(file)
-  local writes = writes_of(file)
-  check_sharing(file, writes, findings)
-  check_holes(file, writes, findings)
-  return findings
+---@param app check.app
+---@param report check.report
+return function(app, report)
+  for _, file in ipairs(app.program.fsm.files) do
+    local writes = writes_of(app.program, file)
+    check_sharing(writes, report)
+    check_holes(app.program, file, writes, report)
+  end
 end

@@ -4,9 +4,12 @@ local collections = require "moonclave.base.collections"
 local invariants = require "moonclave.node.invariants"
 local names = require "moonclave.base.names"
 local normalized = require "moonclave.cli.statements".normalized
-local scans = require "moonclave.cli.check.scans"
+local programs = require "moonclave.kit.source.program"
+local reporter = require "moonclave.cli.check.reporter"
+local scans = require "moonclave.cli.check.rules.sql.scans"
 local schema = require "moonclave.sandbox.schema"
 local tokens_of = require "moonclave.sandbox.sql_tokens"
+local tree = require "moonclave.kit.source.tree"
 
 local M = {}
 
@@ -71,12 +74,13 @@ local function lacking_index(statement, tables)
   return uses_index and first or nil
 end
 
--- Returns the number of the line in fsm.lua that gives the query its name, or 0. The statement's
--- first word distinguishes the query from a column or an argument with the same name.
-local function line_of(source, name, statement)
-  local opening = "%s*=%s*[\"'[][=[]*%s*" .. statement:match "^%s*(%a*)"
-  local at = source:find("%f[%w_]" .. name:gsub("%p", "%%%0") .. opening)
-  return at and select(2, source:sub(1, at):gsub("\n", "")) + 1 or 0
+-- Returns the node that gives a query its name, or nil.
+local function definition_of(program, name, statement)
+  for _, value in ipairs(program.fsm.named[name]) do
+    local is_query = tree.is_named(value.owner, "queries")
+      or program:constant(value) == statement
+    if is_query then return value.place or value end
+  end
 end
 
 -- Returns the first table, or its alias, that the plan scans in full. Scans of subqueries, which
@@ -100,12 +104,12 @@ local function scanned(plan, statement)
     end
   end
 
-  local words = statement:upper()
+  local words = normalized(statement)
   local stops = #plan == 1
     and not sorts
-    and words:find "%f[%w_]ORDER%s+BY%f[^%w_].*%f[%w_]LIMIT%f[^%w_]"
-    and not words:find "%f[%w_]WHERE%f[^%w_]"
-    and not words:find "%f[%w_]GROUP%f[^%w_]"
+    and words:find " order by .* limit "
+    and not words:find " where "
+    and not words:find " group "
   return not stops and first or nil
 end
 
@@ -120,29 +124,23 @@ local function bytes_columns(tokens, tables)
   return is_bytes
 end
 
----Returns a finding for each LIKE or GLOB on a `bytes` column.
----@param machine table  one of moonclave.fsmcore that has loaded the app
----@param files table<string, string>
----@return moonclave.cli.check.finding[]
-function M.patterns_on_bytes(machine, files)
-  local sql, findings = machine:sql() or {}, {}
-  for _, name in ipairs(names.of(sql.queries or {})) do
-    local tokens = tokens_of(sql.queries[name])
+---Finds each LIKE or GLOB on a `bytes` column.
+---@param app check.app
+---@param report check.report
+function M.check_patterns(app, report)
+  for _, name in ipairs(names.of(app.sql.queries)) do
+    local statement = app.sql.queries[name]
+    local tokens = tokens_of(statement)
     local function word(i) return (tokens[i] and tokens[i].text or ""):lower() end
-    local is_bytes = bytes_columns(tokens, sql.tables or {})
+    local is_bytes = bytes_columns(tokens, app.sql.tables)
     for i = 2, #tokens do
       local column = word(word(i - 1) == "not" and i - 2 or i - 1)
       if (word(i) == "like" or word(i) == "glob") and is_bytes[column] then
-        findings[#findings + 1] = {
-          file = "fsm.lua",
-          line = line_of(files["fsm.lua"], name, sql.queries[name]),
-          rule = "select",
-          text = MATCHES_BYTES:format(name, word(i):upper(), column, column),
-        }
+        local text = MATCHES_BYTES:format(name, word(i):upper(), column, column)
+        report(definition_of(app.program, name, statement), "select", text)
       end
     end
   end
-  return findings
 end
 
 ---Returns a finding for each query that is not valid, and a note for each that scans a whole table,
@@ -155,15 +153,10 @@ function M.check(machine, files)
   local queries, findings = (machine:sql() or {}).queries or {}, {}
   for _, name in ipairs(names.of(queries)) do
     local function add(rule, text)
-      findings[#findings + 1] = {
-        file = "fsm.lua",
-        line = line_of(files["fsm.lua"], name, queries[name]),
-        note = rule ~= "select" or nil,
-        rule = rule,
-        text = ("sql.queries.%s: %s"):format(name, text),
-        subject = name,
-        cause = text,
-      }
+      local at = definition_of(programs.of(files), name, queries[name])
+      local more = { note = rule ~= "select" or nil, subject = name, cause = text }
+      text = ("sql.queries.%s: %s"):format(name, text)
+      table.insert(findings, reporter.finding(at, rule, text, more))
     end
 
     local plan, _, wrong = machine:check_select(queries[name])
