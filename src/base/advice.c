@@ -47,6 +47,10 @@ static const struct row {
      ". Hold fewer values at once, or give the node more memory"},
     {"", "more memory than this node has free",
      ". Hold fewer values at once, or give the node more memory"},
+    {"", ": integer overflow",
+     ": the result does not fit into 64 bits. Give the argument a `max`. If the code is a hash "
+     "that "
+     "must wrap around, put it into a file whose first line is `-- integers: wrap`"},
     /* Filled and computed columns. */
     {"", "has a fill, so it cannot be cleared",
      ": write another value, or deploy the column without its fill"},

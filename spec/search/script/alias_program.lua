@@ -1,3 +1,4 @@
+-- integers: wrap
 -- A random command that aliases, nests, moves, swaps, sorts and deletes tables. alias_spec.lua runs
 -- this same file in a state machine and in plain Lua. The command avoids only what Lua leaves
 -- undefined: the order of pairs, and the length of a table with holes.

@@ -1,3 +1,4 @@
+-- integers: wrap
 -- A random command that moves, deletes and changes the records of lists. lists_spec.lua runs this
 -- same file in state machines and in plain Lua. The state has the lists 1..3 and the map `named`;
 -- records contain no lists, so there are no cycles.

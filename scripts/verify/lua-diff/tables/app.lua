@@ -1,3 +1,4 @@
+-- integers: wrap
 -- Runs a part of a program, and returns its trace: a line for each value that the program has
 -- observed. The line of an error message begins with "!". This file is the fsm.lua of the sandbox,
 -- and plain Lua runs it too.

@@ -23,6 +23,7 @@ struct fsm_observer {
     struct fsm *fsm;  /* The VM whose call is being observed, or null. */
     uint64_t steps;   /* The steps that no event has reported yet. */
     uint64_t charged; /* The part of budget.charged that was counted already. */
+    uint64_t free;    /* The same for budget.free_instructions. */
     /* The depth of the deepest running function that the handler knows of. The outermost has depth
      * 1. */
     int depth;
@@ -34,8 +35,11 @@ struct fsm_observer *fsm_observer;
 
 static void count_charges(struct fsm_observer *observer)
 {
-    observer->steps += observer->fsm->budget.charged - observer->charged;
-    observer->charged = observer->fsm->budget.charged;
+    const struct budget *budget = &observer->fsm->budget;
+    observer->steps += budget->charged - observer->charged;
+    observer->steps -= budget->free_instructions - observer->free;
+    observer->charged = budget->charged;
+    observer->free = budget->free_instructions;
 }
 
 /* Calls the handler with the event, the steps, and the values that were pushed after it. Returns

@@ -139,7 +139,10 @@ static void collect_near_limit(struct budget *budget)
 /* Takes the steps of one tick, and returns the reason why the command must end, or BUDGET_RUNS. */
 static enum budget_stop check_limits(lua_State *L, struct budget *budget)
 {
-    budget->steps_left -= STEPS_PER_TICK;
+    if (budget->refunded < budget->free_instructions)
+        budget->refunded += STEPS_PER_TICK;
+    else
+        budget->steps_left -= STEPS_PER_TICK;
     budget->charged = 0;
     if (budget->steps_left < 0) return BUDGET_STEPS;
     if (must_interrupt(budget, STEPS_PER_TICK)) return BUDGET_INTERRUPTED;
@@ -350,7 +353,7 @@ void budget_begin(struct budget *budget)
     budget->running = true;
     budget->commands++;
     budget->steps_left = (int64_t)budget->steps_max;
-    budget->charged = budget->memory_held = 0;
+    budget->charged = budget->memory_held = budget->free_instructions = budget->refunded = 0;
     budget->memory_before = budget->memory_used;
     budget->memory_checked = budget->memory_used + MEMORY_CHECK_BYTES;
     budget->buffer_checked = MEMORY_CHECK_BYTES;
@@ -379,6 +382,7 @@ void budget_end_share(struct budget *budget, struct budget_share share)
         budget->stop = BUDGET_RUNS;
         budget->steps_left = 0;
         budget->charged = 0;
+        budget->refunded = budget->free_instructions;
         tick_after(budget->L, budget, STEPS_PER_TICK);
     }
     if (share.withheld > 0) budget->cause_command = 0;

@@ -91,6 +91,8 @@ struct budget {
      * them (fsm/calls/observer.c). Otherwise 0. */
     int until_tick;
     uint64_t charged; /* The steps that were charged since the last tick. */
+    /* The instructions of overflow checks in this call, and those for which a tick was free. */
+    uint64_t free_instructions, refunded;
     /* The call is interrupted once it has `worked` more than work_max steps. 0: never. */
     uint64_t worked, work_max;
     /* If work_max is set, the call is also interrupted after this much time. 0: no time limit. */

@@ -7,6 +7,7 @@
 
 #include "replicated/vm/library.h"
 #include "replicated/vm/sandbox/numbers.h"
+#include "replicated/vm/sandbox/write_guards/overflow.h"
 
 #include <lualib.h>
 
@@ -168,6 +169,7 @@ void sandbox_push_globals(lua_State *L)
     sandbox_keep(L, LUA_MATHLIBNAME, kept_math, NULL);
     sandbox_keep(L, LUA_MATHLIBNAME, (const char *const[]){"fmod", NULL}, first_checked);
     numbers_functions(L);
+    overflow_open(L, lua_gettop(L));
 
     luaL_getsubtable(L, globals, LUA_UTF8LIBNAME);
     sandbox_keep(L, LUA_UTF8LIBNAME, (const char *const[]){"char", "charpattern", NULL}, NULL);

@@ -149,11 +149,11 @@ describe("#extra as in plain Lua,", function()
     local function value(body) return support.value(longest .. body) end
     local function failure(body) return (support.failure(longest .. body)) end
 
-    assert.equal(7, value "table.insert(t, 7) return t[last + 1]")
-    assert.equal(7, value "table.insert(t, last + 1, 7) return t[last + 1]")
-    assert.same({ 7 }, value "table.insert(t, last, 7) return { t[last], t[last + 1] }")
+    assert.equal(7, value "table.insert(t, 7) return t[math.mininteger]")
+    assert.equal(7, value "table.insert(t, math.mininteger, 7) return t[math.mininteger]")
+    assert.same({ 7 }, value "table.insert(t, last, 7) return { t[last], t[math.mininteger] }")
     assert.matches("command_steps_max", failure "table.insert(t, 1, 7)")
-    assert.matches("command_steps_max", failure "table.remove(t, last + 1)")
+    assert.matches("command_steps_max", failure "table.remove(t, math.mininteger)")
     assert.equal(7, value "state[1] = 7 return table.move(state, 1, 1, last)[last]")
   end)
 

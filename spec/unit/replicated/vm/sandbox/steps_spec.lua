@@ -45,7 +45,7 @@ describe("counting steps", function()
     } do
       local message, reply = support.failure(body, options(100000))
       assert.matches("^fsm.lua:3: more than 100000 steps", message, body)
-      assert.not_matches("'eq'", reply.traceback) -- the metamethod that charges
+      assert.not_matches("'mode'", reply.traceback) -- the metamethod that charges
     end
     assert.matches(
       "more than 100000 steps",

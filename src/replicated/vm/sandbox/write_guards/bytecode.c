@@ -26,11 +26,14 @@
  * Charges: Lua's hook counts every instruction as one step, but four instructions can fill any
  * number of slots: `...`, a large constructor, a closure with many upvalues, and a long run of
  * nils. A call of the same kind charges for them first, so that the steps bound memory (budget.h).
+ *
+ * Overflow: a call goes before the arithmetic of the app's own files (overflow.h).
  */
 #include "replicated/vm/sandbox/write_guards/bytecode.h"
 
 #include "base/memory.h"
 #include "replicated/vm/sandbox/budget.h"
+#include "replicated/vm/sandbox/write_guards/overflow.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -40,6 +43,7 @@ static_assert(LUA_VERSION_NUM == 504, "the instructions are those of Lua 5.4");
 enum {
     MOVE = 0,
     LOADI = 1,
+    LOADF = 2,
     LOADK = 3,
     LFALSESKIP = 6,
     LOADNIL = 8,
@@ -50,11 +54,21 @@ enum {
     SETTABLE = 16,
     SETFIELD = 18,
     NEWTABLE = 19,
+    ADDI = 21,
+    ADDK = 22,
+    SUBK = 23,
+    MULK = 24,
+    IDIVK = 28,
+    ADD = 34,
+    SUB = 35,
+    MUL = 36,
+    IDIV = 40,
     BAND = 41,
     BXOR = 43,
     MMBIN = 46,
     MMBINI = 47,
     MMBINK = 48,
+    UNM = 49,
     LEN = 52,
     CONCAT = 53,
     CLOSE = 54,
@@ -100,7 +114,8 @@ struct function {
     /* These are copied unchanged. An upvalue has three bytes. */
     struct slice head, constants, upvalues;
     struct buffer inner; /* The number of nested functions, and their rewritten dumps. */
-    /* A slice for each constant, which is empty unless the constant is a string. */
+    /* A slice for each constant, which is empty unless the constant is a string. The tag of a
+     * number is just before its slice, and its bytes follow. */
     struct buffer texts;
     struct buffer captures;      /* A byte for each nested function: the number of its upvalues. */
     const uint8_t *locals, *end; /* The debug information about its variables. */
@@ -112,7 +127,7 @@ struct function {
 struct pass {
     const uint8_t *at;
     struct buffer *required; /* may be null */
-    bool rewrites_equality;
+    bool rewrites_equality, checks_overflow;
     struct buffer *lines; /* If not null, this gets the rows of bytecode_lines. */
     int too_long; /* The line of a loop that is too long for its jump after rewriting, or 0. */
 };
@@ -356,7 +371,7 @@ static uint32_t write_guard(struct buffer *out, struct instruction write, uint32
     uint32_t load_table =
         (uint32_t)((op_of(write) == SETTABUP ? GETUPVAL : MOVE) | a_of(write) << 16);
     uint32_t load = is_upvalue ? LOADI | (LOADI_ZERO + operands) << 15 : load_table;
-    write_call(out, load, spare, METHOD_MODE, is_upvalue);
+    write_call(out, load, spare, METHOD_MODE, is_upvalue ? EVENT_UPVALUE : EVENT_TABLE);
     if (is_upvalue) return write.word;
     return (write.word & ~0x7fffu) | spare << 7 |
            (uint32_t)(op_of(write) == SETTABUP ? SETFIELD : op_of(write));
@@ -378,19 +393,19 @@ static int slots_of(const struct function *f, int pc)
     return (b_of(now) > 0 ? 1 << (b_of(now) - 1) : 0) + c_of(now) + high * 256;
 }
 
-static void write_charge_of(const struct function *f, enum charge_event event, int value,
+static void write_charge_of(const struct function *f, enum bytecode_event event, int value,
                             struct buffer *out)
 {
-    write_call(out, LOADI | (uint32_t)(LOADI_ZERO + value) << 15, (uint32_t)f->registers, METHOD_EQ,
-               event);
+    write_call(out, LOADI | (uint32_t)(LOADI_ZERO + value) << 15, (uint32_t)f->registers,
+               METHOD_MODE, event);
 }
 
 static void write_charge(const struct function *f, int pc, struct buffer *out)
 {
     if (op_of(f->code[pc]) == VARARG && c_of(f->code[pc]) == 0)
-        write_charge_of(f, CHARGE_VARARGS, 0, out);
+        write_charge_of(f, EVENT_VARARGS, 0, out);
     for (int slots = slots_of(f, pc); slots > FREE_SLOTS; slots -= LOADI_ZERO)
-        write_charge_of(f, CHARGE_STEPS, slots < LOADI_ZERO ? slots : LOADI_ZERO, out);
+        write_charge_of(f, EVENT_STEPS, slots < LOADI_ZERO ? slots : LOADI_ZERO, out);
 }
 
 /* ---- length, concatenation and equality ---- */
@@ -404,7 +419,7 @@ static void write_operands(struct buffer *out, struct instruction concat)
         const uint32_t skip[] = {(uint32_t)(EQ | operand << 7 | operand << 16) | FLAG_K,
                                  jump(0, 3)};
         buffer_append(out, skip, sizeof skip);
-        write_call(out, CLOSE, (uint32_t)operand, METHOD_GC, EVENT_CONCAT);
+        write_call(out, CLOSE, (uint32_t)operand, METHOD_MODE, EVENT_CONCAT);
     }
 }
 
@@ -418,7 +433,7 @@ static void write_length(struct buffer *out, struct instruction length, int spar
         (uint32_t)(LEN | spare << 7 | b_of(length) << 16),
         (uint32_t)(MOVE | a_of(length) << 7 | spare << 16),
     };
-    write_call(out, (uint32_t)(MOVE | b_of(length) << 16), (uint32_t)spare, METHOD_GC,
+    write_call(out, (uint32_t)(MOVE | b_of(length) << 16), (uint32_t)spare, METHOD_MODE,
                EVENT_LENGTH);
     buffer_append(out, words, sizeof words);
 }
@@ -430,6 +445,52 @@ static void write_equality(struct buffer *out, struct instruction equal, uint32_
     write_call(out, (uint32_t)(MOVE | a_of(equal) << 16), spare, METHOD_UNM,
                (uint32_t)(b_of(equal) - BYTECODE_REGISTER_BIAS));
     buffer_append(out, &word, sizeof word);
+}
+
+/* ---- overflow ---- */
+
+/* Returns true if the operation has a constant or a length with which it cannot overflow. A result
+ * of __len counts as a length. */
+static bool is_harmless(const struct function *f, int pc)
+{
+    const struct instruction now = f->code[pc];
+    const int op = op_of(now);
+    if (op == ADDI) {
+        return !now.reached && pc > 0 && op_of(f->code[pc - 1]) == LEN &&
+               a_of(f->code[pc - 1]) == b_of(now);
+    }
+    if (op > IDIVK) return false;
+    const uint8_t *constant = ((const struct slice *)f->texts.data)[c_of(now)].data;
+    const bool is_float = constant[-1] != LUA_TNUMBER;
+    return is_float || (op == IDIVK && memcmp(constant, &(lua_Integer){-1}, sizeof(lua_Integer)));
+}
+
+/* Appends the check that goes before an operation on b and c. Its call needs a number as the first
+ * operand, or Lua would look for the metamethod elsewhere. So an addition comes first, which skips
+ * the LOADF if it has worked on numbers. That is b + 0, or b + c itself, which has overflowed
+ * exactly if subtracting c again overflows. A negation is checked as a product with -1. */
+static void write_overflow_check(const struct function *f, int pc, struct buffer *out)
+{
+    const struct instruction now = f->code[pc];
+    const int op = op_of(now);
+    const uint32_t spare = (uint32_t)f->registers << 7, b = (uint32_t)b_of(now);
+    const uint32_t c = op == UNM ? SMALL_ZERO - 1 : (uint32_t)c_of(now);
+    if (op == IDIV) {
+        write_call(out, LOADI | (LOADI_ZERO + (b << 8 | c)) << 15, (uint32_t)f->registers,
+                   METHOD_MODE, EVENT_QUOTIENT);
+        return;
+    }
+
+    const bool adds = op == ADDI || op == ADDK || op == ADD, subtracts = op == SUBK || op == SUB;
+    const bool multiplies = op == MULK || op == MUL || op == IDIVK || op == UNM;
+    if (!(adds || subtracts || multiplies) || is_harmless(f, pc)) return;
+    const uint32_t call = op == ADDI || op == UNM ? MMBINI : op >= ADD ? MMBIN : MMBINK;
+    const uint32_t words[] = {
+        (adds ? (uint32_t)op | c << 24 : ADDI | (uint32_t)SMALL_ZERO << 24) | spare | b << 16,
+        LOADF | spare | (uint32_t)(LOADI_ZERO + OVERFLOW_NO_NUMBER) << 15,
+        call | spare | c << 16 | (multiplies ? METHOD_EQ : METHOD_GC) << 24,
+    };
+    buffer_append(out, words, sizeof words);
 }
 
 /* ---- writing a dump ---- */
@@ -453,6 +514,7 @@ static void write_instruction(const struct pass *pass, const struct function *f,
                               uint32_t word, struct buffer *out)
 {
     write_charge(f, pc, out);
+    if (pass->checks_overflow) write_overflow_check(f, pc, out);
     if (op_of(f->code[pc]) == CONCAT) write_operands(out, f->code[pc]);
     if (f->code[pc].guarded) word = write_guard(out, f->code[pc], (uint32_t)f->registers);
     if (op_of(f->code[pc]) == LEN)
@@ -622,7 +684,8 @@ int bytecode_load(lua_State *L, struct slice text, const char *name)
     struct buffer changed = {0};
     const struct budget *budget = budget_of(L);
     const struct pass pass = {.required = budget->required,
-                              .rewrites_equality = budget->handles != NULL};
+                              .rewrites_equality = budget->handles != NULL,
+                              .checks_overflow = overflow_applies(L, text, name)};
     if (!rewrite(L, pass, name, &changed)) return LUA_ERRSYNTAX;
     status = bytecode_undump(L, buffer_slice(&changed), name);
     buffer_deinit(&changed);

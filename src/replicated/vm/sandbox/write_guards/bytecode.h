@@ -21,15 +21,15 @@ int bytecode_find_write(lua_State *L, int *upvalue);
  * own line. */
 int bytecode_lines(lua_State *L);
 
-/* Compiled code calls the metamethod __gc of numbers with one of these and a value (events.c). */
+/* Compiled code calls the metamethod __mode of numbers with one of these and a value (events.c). */
 enum bytecode_event {
-    EVENT_LENGTH, /* The call replaces `#value`. */
-    EVENT_CONCAT, /* The value is an operand of `..`, and the result replaces it. */
-};
-/* It calls the metamethod __eq of numbers with one of these and a value. */
-enum charge_event {
-    CHARGE_STEPS,   /* The value is the price of the next instruction. */
-    CHARGE_VARARGS, /* The next instruction copies `...`. */
+    EVENT_TABLE,    /* The next instruction assigns into the value. */
+    EVENT_UPVALUE,  /* It assigns to an upvalue: its index, plus 256 times the source's register. */
+    EVENT_LENGTH,   /* The call replaces `#value`. */
+    EVENT_CONCAT,   /* The value is an operand of `..`, and the result replaces it. */
+    EVENT_STEPS,    /* The value is the price of the next instruction. */
+    EVENT_VARARGS,  /* The next instruction copies `...`. */
+    EVENT_QUOTIENT, /* It is a `//`: the divisor's register, plus 256 times the dividend's. */
 };
 /* Before `==`, code calls the metamethod __unm of numbers with the right operand's register, less
  * this bias so that it fits into the instruction, and with the left operand (events.c). */

@@ -1,13 +1,14 @@
 /*
  * The functions that rewritten code calls (bytecode.c). They are four metamethods of numbers,
- * which Lua itself never calls for a number: __mode for the write guards, __gc for `#` and `..`,
- * __unm for `==`, and __eq for charges.
+ * which Lua itself never calls for a number: __gc and __eq for overflow, __unm for `==`, and __mode
+ * for all other events.
  */
 #include "replicated/vm/sandbox/write_guards/write_guards.h"
 
 #include "replicated/vm/sandbox/numbers.h"
 #include "replicated/vm/sandbox/sandbox.h"
 #include "replicated/vm/sandbox/write_guards/bytecode.h"
+#include "replicated/vm/sandbox/write_guards/overflow.h"
 #include "replicated/vm/sandbox/write_guards/reset.h"
 
 #include <math.h>
@@ -19,18 +20,9 @@ static bool are_identical(lua_State *L)
            !signbit(lua_tonumber(L, -1)) == !signbit(lua_tonumber(L, -2));
 }
 
-/* Runs before an assignment. Its arguments have one of two forms:
- *
- * - 0 and the table that is assigned into. Returns the value that must receive the assignment.
- * - 1 and a number, which is the index of the caller's upvalue plus 256 times the register with the
- *   new value. Raises if the upvalue is frozen, unless it is resettable or would stay the same. */
-static int guard_event(lua_State *L)
+/* Raises if the upvalue is frozen, unless it is resettable or would stay the same. */
+static int guard_upvalue(lua_State *L)
 {
-    int type = lua_type(L, 2);
-    if (type == LUA_TTABLE && frozen_target_of(L, 2) != TARGET_ORDINARY)
-        metatables_push_checker(L, 2);
-    if (type != LUA_TNUMBER || lua_tointeger(L, 1) == 0) return 1;
-
     lua_Debug caller;
     int upvalue = (int)lua_tointeger(L, 2) % 256;
     lua_getstack(L, 1, &caller);
@@ -50,15 +42,11 @@ static int guard_event(lua_State *L)
     return violation_error(L, FROZEN_VARIABLE, name);
 }
 
-/* Runs before `#` and `..`. For the arguments EVENT_LENGTH and a value, it returns the length, or
- * nothing where Lua's own `#` must call __len or raise. For EVENT_CONCAT and a value, it returns
- * the operand to use. */
-static int operator_event(lua_State *L)
+/* Returns the length, or nothing where Lua's own `#` must call __len or raise. */
+static int push_length(lua_State *L)
 {
     int type = lua_type(L, 2);
-    if (lua_tointeger(L, 1) == EVENT_CONCAT)
-        numbers_prepare_text(L, 2);
-    else if (type == LUA_TSTRING)
+    if (type == LUA_TSTRING)
         lua_pushinteger(L, (lua_Integer)lua_rawlen(L, 2));
     else if (type == LUA_TUSERDATA || (type == LUA_TTABLE && !sandbox_has_own_length(L, 2)))
         lua_pushinteger(L, sandbox_length(L, 2));
@@ -107,20 +95,32 @@ static uint64_t weigh_varargs(lua_State *L)
     return count > 16 ? (uint64_t)count / 2 : 0;
 }
 
-/* Charges for the next instruction. Its arguments are an enum charge_event and a value. */
-static int charge_event(lua_State *L)
+/* Its arguments are an enum bytecode_event and a value. Where it returns a value, that takes the
+ * place of the one that it got. */
+static int general_event(lua_State *L)
 {
-    bool is_varargs = lua_tointeger(L, 1) == CHARGE_VARARGS;
-    budget_charge(L, is_varargs ? weigh_varargs(L) : (uint64_t)lua_tointeger(L, 2));
+    switch ((enum bytecode_event)lua_tointeger(L, 1)) {
+    case EVENT_TABLE:
+        if (lua_istable(L, 2) && frozen_target_of(L, 2) != TARGET_ORDINARY)
+            metatables_push_checker(L, 2);
+        return 1;
+    case EVENT_UPVALUE: return guard_upvalue(L);
+    case EVENT_LENGTH: return push_length(L);
+    case EVENT_CONCAT: numbers_prepare_text(L, 2); return 1;
+    case EVENT_STEPS: budget_charge(L, (uint64_t)lua_tointeger(L, 2)); break;
+    case EVENT_VARARGS: budget_charge(L, weigh_varargs(L)); break;
+    case EVENT_QUOTIENT:
+        overflow_check_quotient(L, (int)lua_tointeger(L, 2) / 256, (int)lua_tointeger(L, 2) % 256);
+    }
     return 0;
 }
 
 void write_guards_open(lua_State *L)
 {
-    static const luaL_Reg events[] = {{"__mode", guard_event},
-                                      {"__gc", operator_event},
+    static const luaL_Reg events[] = {{"__mode", general_event},
                                       {"__unm", equality_event},
-                                      {"__eq", charge_event},
+                                      {"__gc", overflow_check_difference},
+                                      {"__eq", overflow_check_product},
                                       {NULL, NULL}};
     lua_pushinteger(L, 0);
     lua_newtable(L);
@@ -131,6 +131,7 @@ void write_guards_open(lua_State *L)
 
 bool write_guards_is_event(lua_CFunction function)
 {
-    return function == guard_event || function == operator_event || function == charge_event ||
-           function == equality_event || function == metatables_assign;
+    return function == general_event || function == equality_event ||
+           function == overflow_check_difference || function == overflow_check_product ||
+           function == metatables_assign;
 }

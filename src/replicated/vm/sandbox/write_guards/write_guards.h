@@ -10,8 +10,8 @@
  * - The format of lua_dump, and the numbers and operands of the opcodes.
  * - The compiler uses at most 254 registers, and keeps a table in one register while its
  *   constructor runs.
- * - MMBINI calls any metamethod by its number, and stores the result in register A of the previous
- *   instruction.
+ * - MMBIN and its relatives call any metamethod by its number, and store the result in register A
+ * of the previous instruction. An addition of two numbers skips the next instruction.
  * - Lua itself never calls __mode, __gc, __unm or __eq of a number.
  * - `require "name"` loads the function, and then the constant.
  * - lua_getlocal can read any register of a function that waits for a metamethod.
