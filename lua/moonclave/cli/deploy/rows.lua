@@ -4,6 +4,7 @@
 -- `written` has those keys: for each name of a table, a map from the low bound of a range to its
 -- high bound. The bounds lack the table's name, which a deploy may change.
 local collections = require "moonclave.base.collections"
+local json = require "moonclave.json"
 local printer = require "moonclave.base.printer"
 local row_formats = require "moonclave.rows"
 local schema = require "moonclave.sandbox.schema"
@@ -12,6 +13,7 @@ local M = {}
 
 M.ROWS_MAX = 100000 -- compared in each table
 M.BYTES_MAX = 256 << 20 -- fetched from the cluster
+local VISITED_MAX = 20000 -- in each table, by M.each_written
 
 -- Returns the schema of a machine's app, which is empty if the app has no tables.
 function M.schema(machine) return (machine:sql() or {}).tables or {} end
@@ -131,13 +133,19 @@ local function describe(job, change, column, before, after)
   return one
 end
 
-local function compare_table(job, written, cache)
-  local ranges, count = {}, 0
-  for _, side in ipairs { job.old, job.new, job.back } do
+-- Returns the ranges that any of the sides has in `written`.
+local function ranges_of(written, ...)
+  local ranges = {}
+  for _, side in ipairs { ... } do
     for low, high in pairs(written[side.name] or {}) do
       if high > (ranges[low] or low) then ranges[low] = high end
     end
   end
+  return ranges
+end
+
+local function compare_table(job, written, cache)
+  local ranges, count = ranges_of(written, job.old, job.new, job.back), 0
   local found = { table = job.new.name, added = 0, removed = 0, changed = 0, first = {} }
   found.incomplete = each_pair(ranges, job.old, job.new, function(key, before, after)
     count = count + 1
@@ -172,6 +180,31 @@ function M.between(written, cache, old, new, back)
     if found.first[1] or found.incomplete then list[#list + 1] = found end
   end
   return list
+end
+
+-- Calls visit(path, old row, new row) for the keys in `written`. `tables` is a part of the schema
+-- of `new`, and a row has only the columns in it. The path is the table's name and the row's key.
+function M.each_written(written, old, new, tables, visit)
+  for _, name in ipairs(next(written) and printer.sorted_keys(tables) or {}) do
+    local declared, count = tables[name], 0
+    local sides = { side_of(old, tables, name), side_of(new, tables, name) }
+    each_pair(ranges_of(written, table.unpack(sides)), sides[1], sides[2], function(_, ...)
+      local path, records = { name }, {}
+      for i, row in ipairs { ... } do
+        records[i] = row and {} or nil
+        for _, column in ipairs(row and declared.columns or {}) do
+          local value = value_of(sides[i], row, column)
+          records[i][column.name] = column.json and value and json.decode(value) or value
+        end
+      end
+      for i, column in ipairs(declared.key) do
+        path[i + 1] = (records[1] or records[2])[column]
+      end
+      visit(path, records[1], records[2])
+      count = count + 1
+      return count == VISITED_MAX
+    end)
+  end
 end
 
 return M

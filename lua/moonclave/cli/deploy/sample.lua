@@ -9,6 +9,9 @@ M.__index = M
 M.TOTAL_S = 5 -- After this time, no call begins.
 M.CALL_S = 4 -- After this time, a call ends at its next lookup.
 M.LOOKUPS_MAX = 5000 -- A command is not repeated once its successful calls have made as many.
+-- A busy cluster can take half a second for each read. So the first call of each command has a
+-- credit of this many reads, during which the times above do not apply (../rows/cache.lua).
+M.FETCHES_MIN = 50
 
 M.OUT_OF_TIME, M.UNSTEADY = "out of time", "its rows have changed meanwhile"
 local MANY_ROWS = "reads many rows, and has already worked"
@@ -49,7 +52,7 @@ end
 function M.pair(cache) return new(cache, M.TOTAL_S, "new"), new(cache, math.huge, "old") end
 
 -- Returns true during the first half of the time. Optional calls must leave the rest to the others.
-function M:has_spare_time() return channel.clock() + M.TOTAL_S / 2 <= self.deadline end
+function M:has_spare_time() return not self.cache:is_late(self.deadline - M.TOTAL_S / 2) end
 
 -- Calls call(), which runs the command or query `name` on a machine, and returns the reply. If a
 -- limit prevents or ends the call, or if it needs an index that a dry run does not build, its code
@@ -57,7 +60,9 @@ function M:has_spare_time() return channel.clock() + M.TOTAL_S / 2 <= self.deadl
 function M:reply_of(name, call)
   local cache, used, now = self.cache, self.lookups[name] or 0, channel.clock()
   if used >= M.LOOKUPS_MAX then return M.reply("skipped", MANY_ROWS) end
-  if now > self.deadline or self.is_slow[name] then return M.reply("skipped", M.OUT_OF_TIME) end
+  if cache:is_late(self.deadline) or self.is_slow[name] then
+    return M.reply("skipped", M.OUT_OF_TIME)
+  end
   local before = cache.lookups
   cache.deadline = now + M.CALL_S
   local code, body

@@ -23,6 +23,7 @@ M.__index = M
 --   rows, bytes, seconds  how much was fetched, and how long that took
 --   lookups               the number of lookups so far, including those that fetched nothing
 --   deadline              nil, or the time of channel.clock after which lookups get no result
+--   credit                nil, or the number of pages that may be fetched whatever the time is
 --   failure               the error of a read that has failed
 function M.new(select)
   local self = setmetatable({ select = select, page_rows = {} }, M)
@@ -31,6 +32,9 @@ function M.new(select)
   self.read = lookups.reader(self, function(lookup) return self:look_up(lookup) end)
   return self
 end
+
+-- Returns true if a time of channel.clock has passed, and no credit is left.
+function M:is_late(deadline) return (self.credit or 0) <= 0 and channel.clock() > deadline end
 
 -- Returns the page with the keys from `bound` on, or with `reverse` those just below it. If there
 -- is no such page, returns nil and the pages on both sides, as far as they exist.
@@ -119,6 +123,7 @@ local function fetch(self, lookup, low, high)
 
   if rows[1] then self.page_rows[name] = PAGE_BYTES * #rows // bytes end
   self.rows, self.bytes = self.rows + #rows, self.bytes + bytes
+  self.credit = self.credit and self.credit - 1
   self.seconds = self.seconds + channel.clock() - began
   return page
 end
@@ -139,7 +144,7 @@ end
 
 -- Answers a lookup (src/tools/bindings/common/lookups.h) from the first page that has rows for it.
 function M:look_up(lookup)
-  if self.deadline and channel.clock() > self.deadline then return end
+  if self.deadline and self:is_late(self.deadline) then return end
   local low, high, reverse = lookup.low, lookup.high, lookup.reverse
   local rows, available = {}, 0
   self.lookups = self.lookups + 1

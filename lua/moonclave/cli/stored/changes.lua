@@ -68,20 +68,22 @@ end
 
 -- Calls visit(path, old side, new side) for each key whose values differ between two tables. The
 -- side of a missing key is false. If `visit` returns true, both values must be tables, and the walk
--- enters them. `path` has the keys of the two tables, and is modified during the walk.
+-- enters them. `path` has the keys of the two tables, and is modified during the walk. Returns the
+-- number of keys that it has passed.
 local function walk(path, old, new, visit)
-  local depth = #path + 1
+  local depth, count = #path + 1, 0
   old, new = begin(old), begin(new)
   while old.key or new.key do
     local before, after = not precedes(new, old) and old, not precedes(old, new) and new
-    path[depth] = (before or after).key
+    path[depth], count = (before or after).key, count + 1
     if not (before and after and are_equal(old, new)) and visit(path, before, after) then
-      walk(path, old, new, visit)
+      count = count + walk(path, old, new, visit)
     end
     if before then advance(old) end
     if after then advance(new) end
   end
   path[depth] = nil
+  return count
 end
 
 -- ---- a third machine ----
@@ -207,6 +209,25 @@ function M.between(old, new, back, except)
     end
   end
   return found
+end
+
+-- Returns the decoded value of a side, or for a large table a text with the number of its keys.
+local function value_of(side)
+  if not side.count then return side.value end
+  local fits = side.machine:encode(side.value, ENCODED_MAX)
+  return fits and side.machine:state(side.value) or side.count .. " keys"
+end
+
+---Calls visit(path, before, after) for each value that differs between the states of two machines.
+---A path begins with "state". Two tables are compared key by key, unless is_whole(key) is true for
+---their own key. Returns the number of keys that it has passed.
+function M.each(old, new, is_whole, visit)
+  if old:table_hash() == new:table_hash() then return 0 end
+  return walk({ "state" }, { machine = old }, { machine = new }, function(path, before, after)
+    before, after = before or {}, after or {}
+    if before.count and after.count and not is_whole(path[#path]) then return true end
+    visit({ table.unpack(path) }, value_of(before), value_of(after))
+  end)
 end
 
 -- ---- decoded values ----

@@ -161,8 +161,7 @@ EXAMPLES.warehouse = {
   end,
   bugs = {
     { "a shelf lists later shelves", "shows", "location = :location", "location >= :location" },
-    -- Only a SELECT could show this, and it cannot see the writes of the repeated commands.
-    { "a cancelled order keeps its stock", "passes", "add_stock(line, line.count, ctx)", "" },
+    { "a cancelled order keeps its stock", "shows", "add_stock(line, line.count, ctx)", "" },
   },
   changes = {
     {
@@ -193,7 +192,9 @@ local function result_of(report)
   end
   for _, text in ipairs(report.objections or {}) do
     if text:find "with the new version, in %d+ of" then return "stops" end
-    if text:find "answers differently" then result = "shows" end
+    if text:find "answers differently" or text:find "writes other data" then
+      result = "shows"
+    end
     if text:find "cannot be compared" and result ~= "shows" then result = "unsure" end
   end
   return result

@@ -20,7 +20,7 @@ return fsm]]
 -- The tests set the limits, so that they do not depend on the speed of the machine.
 local DRY_RUN = [[
 local limits = require "moonclave.cli.deploy.sample"
-limits.TOTAL_S, limits.CALL_S = math.huge, math.huge
+limits.TOTAL_S, limits.CALL_S, limits.FETCHES_MIN = math.huge, math.huge, 0
 limits.%s
 local deploy = require "moonclave.cli.command.deploy"
 local options = { %q, addr = %q, dry_run = true, timeout = 60 }
@@ -96,6 +96,15 @@ describe("the dry run of a deploy", function()
       { "1 succeeded, 3 rejected\nrejected  3 calls of bulk: no\n" }
     )
   end)
+
+  cluster.it(
+    "tries the first call of each command, however slowly the cluster reads",
+    function()
+      check(0, "FETCHES_MIN, limits.TOTAL_S, limits.CALL_S = 50, -1, -1", "", {
+        "2 of the log's last 4 commands: 2 succeeded\nskipped   2 calls of bulk: out of time\n",
+      })
+    end
+  )
 
   cluster.it(
     "does not claim that commands work if it has tried none",

@@ -1,4 +1,5 @@
 -- How the dry run of a deploy repeats recent commands, and which failures need --force.
+local caches = require "moonclave.cli.rows.cache"
 local commands = require "moonclave.cli.deploy.commands"
 local fsm = require "moonclave.fsmcore"
 local limits = require "moonclave.cli.deploy.sample"
@@ -25,7 +26,7 @@ end
 function commands.visit(state, page, ctx)
   --[=[ visit ]=]
   if not state[page] then --[=[ first visit ]=] end
-  state[page] = true
+  state[page] = (state[page] or 0) + 1
 end
 function commands.close(state)
   if state.is_closed then --[=[ closed ]=] error { code = "closed" } end
@@ -75,7 +76,7 @@ local function try(before, after)
   local result = commands.try(calls, {
     old = old,
     new = new,
-    cache = { lookups = 0 },
+    cache = caches.new(),
     check_outcome = function() end,
     mask = require "moonclave.cli.deploy.mask".OFF,
   })
@@ -156,7 +157,7 @@ describe("the dry run of a deploy", function()
   it("objects to a failing timer only if the running version succeeds with it", function()
     for before, is_allowed in pairs { [""] = false, [CRASH] = true, [REJECT] = true } do
       local old, new = machines({ ring = before }, { ring = CRASH })
-      local failing = timers.try(old, new, LAST, { lookups = 0 }).failing[1]
+      local failing = timers.try(old, new, LAST, caches.new()).failing[1]
       assert.same({ "ring", is_allowed }, { failing.name, failing.is_allowed })
     end
   end)
@@ -166,7 +167,7 @@ describe("the dry run of a deploy", function()
     local old, new = machines(cancels, cancels)
     local chosen = timers.choose(old, new)
     assert.equal("ok", (new:apply(LAST, "visit", chosen.earliest[1].id)))
-    local found = timers.try(old, new, LAST, { lookups = 0 }, chosen)
+    local found = timers.try(old, new, LAST, caches.new(), chosen)
     assert.same({ 1, 0 }, { found.after, found.tried })
     assert.same(
       { { name = "ring", count = 1, why = "cancelled by a command that was tried" } },

@@ -11,7 +11,12 @@ local function try(names, count, run)
       calls[#calls + 1] = { name = name, arguments = i }
     end
   end
-  local job = { old = machine, new = machine, cache = { lookups = 0 }, rows = {} }
+  local job = {
+    old = machine,
+    new = machine,
+    cache = require("moonclave.cli.rows.cache").new(),
+    rows = {},
+  }
   job.mask = require "moonclave.cli.deploy.mask".OFF
   function job.check_outcome() end
   return queries.try({ calls = calls, lacking = {} }, job, {})

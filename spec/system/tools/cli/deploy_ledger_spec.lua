@@ -1,0 +1,208 @@
+-- Edits a ledger whose replies show nothing of what it writes. The dry run must show the bugs, and
+-- say nothing about the harmless edits.
+local cluster = require "support.cluster"
+local moonclave = require "moonclave"
+local shell = require "support.shell"
+
+local LEDGER = shell.read "spec/support/apps/ledger.lua"
+
+-- An edit is { title, text, replacement, ... }. No bug changes a reply to the traffic below.
+local BUGS = {
+  { "the payee gets a cent too little", "payee, cents - fee)", "payee, cents - fee - 1)" },
+  { "the fee is taken, but not booked", 'if fee > 0 then book(ctx, id, "fees", fee) end', "" },
+  { "an amount at the threshold is free", "cents >= FEE_FROM", "cents > FEE_FROM" },
+  { "the journal loses the sign", "amount = amount,", "amount = math.abs(amount)," },
+  { "the journal has seconds", "time = ctx.time", "time = ctx.time // 1000" },
+  {
+    "a record swaps its accounts",
+    "payer = payer, payee = payee",
+    "payer = payee, payee = payer",
+  },
+  {
+    "a batch loses its last item",
+    "1, #args.transfers do",
+    "1, #args.transfers - 1 do",
+    is_quick = true,
+  },
+  { "a hold replaces the earlier ones", "payer.held + args.cents", "args.cents" },
+  {
+    "a partial capture takes the whole hold",
+    "args.payee, args.cents)\nend\n\nfunction fsm.commands.void",
+    "args.payee, hold.cents)\nend\n\nfunction fsm.commands.void",
+  },
+  { "a void counts as a capture", 'args.hold, "voided"', 'args.hold, "captured"' },
+  { "a refund pays again", "paid.payee, paid.payer", "paid.payer, paid.payee" },
+  {
+    "a booking clears the held amount",
+    'ctx.sql.put("accounts", account)',
+    'ctx.sql.put("accounts", { id = id, balance = account.balance, held = 0 })',
+  },
+}
+
+local HARMLESS = {
+  { "a comment moves all lines", "local FEE_FROM", "-- The fee is in cents.\nlocal FEE_FROM" },
+  {
+    "update replaces put",
+    'ctx.sql.put("accounts", account)',
+    'ctx.sql.update("accounts", { id = id }, { balance = account.balance })',
+  },
+  {
+    "the credit comes before the debit",
+    "  book(ctx, id, payer, -cents)\n",
+    "",
+    "  if fee > 0",
+    "  book(ctx, id, payer, -cents)\n  if fee > 0",
+    is_quick = true,
+  },
+  {
+    "a new optional column",
+    'held = "integer" }',
+    'held = "integer", time = "integer?" }',
+    "{ id = args.id, balance = 0,",
+    "{ id = args.id, time = ctx.time, balance = 0,",
+    is_quick = true,
+  },
+  {
+    "a new index",
+    'key = { "line" },',
+    'key = { "line" }, indexes = { by_account = { "account" } },',
+  },
+  {
+    "a new table for an audit trail",
+    "local CENTS",
+    'fsm.sql.tables.audit = { columns = { id = "integer", what = "string" },'
+      .. ' key = { "id" } }\nlocal CENTS',
+    "  local fee =",
+    '  ctx.sql.insert("audit", { id = ctx.new_id(), what = id })\n  local fee =',
+    is_quick = true,
+  },
+  {
+    "a migration reshapes the state",
+    "{ version = 1 }",
+    "{ version = 2 }\nfunction fsm.migrate(state) return { posted = state.counts.transfers } end",
+    "{ counts = { transfers = 0 } }",
+    "{ posted = 0 }",
+    "state.counts.transfers = state.counts.transfers + 1",
+    "state.posted = state.posted + 1",
+  },
+  {
+    "a renamed column",
+    'cents = "integer", status = "string"',
+    'cents = "integer", stage = { type = "string", renamed_from = "status" }',
+    "hold.status",
+    "hold.stage",
+    "{ status = status }",
+    "{ stage = status }",
+    'status = "open"',
+    'stage = "open"',
+  },
+  {
+    "a check moves behind a write, which it rolls back",
+    '  if payer.balance - payer.held < args.cents then error { code = "no_funds" } end\n',
+    "",
+    'status = "open" })',
+    'status = "open" })\n'
+      .. '  if payer.balance - payer.held < args.cents then error { code = "no_funds" } end',
+  },
+  {
+    "a new counter in the state",
+    '  return "voided"',
+    '  state.counts.voids = (state.counts.voids or 0) + 1\n  return "voided"',
+    "void(_,",
+    "void(state,",
+  },
+}
+
+local function send_traffic(c)
+  local client <close> = assert(moonclave.connect { addresses = { c:address "n1" } })
+  local function command(...) assert(client:command(...)) end
+  local people, count = { "ann", "bob", "cem", "dan" }, 0
+  local function transfer(payer, payee, cents)
+    count = count + 1
+    return { id = "t" .. count, payer = payer, payee = payee, cents = cents }
+  end
+
+  for _, name in ipairs(people) do
+    command("open", { id = name })
+    command("transfer", transfer("bank", name, 1000000))
+  end
+  for i, cents in ipairs { 450, 12999, 10000, 75 } do
+    local payer, payee, batch = people[i], people[i % #people + 1], {}
+    command("hold", { id = "rent" .. i, payer = payer, cents = 5000 })
+    command("hold", { id = "fuel" .. i, payer = payer, cents = 8000 })
+    command("transfer", transfer(payer, payee, cents))
+    command("refund", { id = "r" .. i, transfer = "t" .. count })
+    command("capture", { hold = "fuel" .. i, payee = payee, cents = 6150 })
+    if i % 2 == 0 then command("void", { hold = "rent" .. i }) end
+    for n = 1, 20 do
+      batch[n] = transfer(payer, payee, 100 + n)
+    end
+    command("batch", { transfers = batch })
+  end
+end
+
+describe("the dry run of a ledger", function()
+  local c
+
+  local function dry_run(edit, ...)
+    local source = LEDGER
+    for i = 2, #edit, 2 do
+      local count
+      source, count = source:gsub(edit[i]:gsub("%p", "%%%0"), { [edit[i]] = edit[i + 1] })
+      assert(count == 1, "the ledger must have this once: " .. edit[i])
+    end
+    shell.write(c.app, source)
+    return cluster.moonclave("deploy", c.app, "--dry-run", "--addr=" .. c:address "n1", ...)
+  end
+
+  lazy_setup(function()
+    cluster.run(function()
+      c = cluster.new { nodes = 1 }
+      c.app = c.folder .. "/fsm.lua"
+      shell.write(c.app, LEDGER)
+      c:start()
+      send_traffic(c)
+    end)
+  end)
+  lazy_teardown(function()
+    cluster.run(function() c:close() end)
+  end)
+
+  cluster.it("shows the first difference in a column, and hides the data in it", function()
+    local code, text = dry_run(BUGS[1])
+    assert.equal(0, code, text)
+    local line =
+      "~ transfer  writes accounts[<text #1>].balance  <integer #2> -> <integer #3>\n"
+    assert.matches(line, text, 1, true)
+    text = select(2, dry_run(BUGS[1], "--show-calls"))
+    assert.matches("~ transfer  writes accounts%S+%.balance  1000000 %-> 999999\n", text)
+  end)
+
+  for _, edit in ipairs(BUGS) do
+    cluster.it("shows that " .. edit[1] .. (edit.is_quick and "" or " #deep"), function()
+      local code, text = dry_run(edit, "--same-answers")
+      assert.equal(1, code, text)
+      assert.matches("%-%-same%-answers: %l+ writes other data", text)
+    end)
+  end
+
+  for _, edit in ipairs(HARMLESS) do
+    cluster.it("is silent if " .. edit[1] .. (edit.is_quick and "" or " #deep"), function()
+      local code, text = dry_run(edit, "--same-answers")
+      assert.equal(0, code, text)
+      assert.matches("\ntried +the log's last (%d+) commands: %1 succeeded\nrollback", text)
+    end)
+  end
+
+  cluster.it("finds a crash that only a whole batch of new items reaches", function()
+    local edit = {
+      "",
+      "    local one =",
+      "    assert(i < 20 or ctx.sql.get('transfers', { id = args.transfers[i].id }))\n"
+        .. "    local one =",
+    }
+    local code, text = dry_run(edit)
+    assert.equal(1, code, text)
+    assert.matches("batch fails with the new version, in 1 of 4 calls", text)
+  end)
+end)
