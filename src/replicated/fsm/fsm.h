@@ -60,6 +60,9 @@ enum error_code fsm_try_timer(struct fsm *fsm, const struct machine_entry *entry
  * does not exist or cannot be read. */
 bool fsm_first_row(struct fsm *fsm, struct slice low, struct slice high, bool reverse,
                    struct slice *key, struct slice *row);
+/* Returns the changes (replicated/rows/changes.h) that the file of the SQL tables lacks, borrowed
+ * until the next call of the machine. Only for a tool's copy, whose file gets none of them. */
+struct slice fsm_kept_changes(const struct fsm *fsm);
 
 void fsm_end_thread(void); /* A thread that has run calls of a machine calls this before it ends. */
 

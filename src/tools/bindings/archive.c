@@ -33,7 +33,8 @@
  *   packed:read(offset, size) -> bytes, size of the whole packed form
  *       Read each byte once, in order. The last read verifies the file's checksum.
  *   select(folder, select, as_msgpack) -> rows
- *       Runs a SELECT (replicated/rows/select.h) on the tables.db in a folder.
+ *       Runs a SELECT (replicated/rows/select.h) on the tables.db in a folder. With the further
+ *       field `steps_max`, below 2^31, it ends with `timeout` after as many steps of SQLite.
  *   reader(folder) -> reader
  *   reader:select(select, as_msgpack) -> rows
  *       Works like select, but leaves the file open until reader:close().

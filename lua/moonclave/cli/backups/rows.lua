@@ -7,6 +7,7 @@ local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
 local output = require "moonclave.output"
 local program = require "moonclave.program"
+local replicas = require "moonclave.replica"
 local schema = require "moonclave.sandbox.schema"
 
 local M = {}
@@ -30,11 +31,8 @@ end
 
 -- Makes a signal that ends the program remove the temporary files.
 function rows:protect()
-  local paths = { table.unpack(self.others) }
-  program.protect_output(
-    self.output,
-    table.unpack(table.move(self.paths, 1, 4, #paths + 1, paths))
-  )
+  local paths = collections.append({ self.output }, self.others)
+  program.protect_output(table.unpack(collections.append(paths, self.paths)))
 end
 
 -- A reader treats a missing WAL as damage.
@@ -72,6 +70,17 @@ function rows:copy_to(target)
   end
 end
 
+-- Makes the file from that of `other`, if there is one, and from changes of rows
+-- (src/replicated/rows/changes.h).
+function rows:derive(other, changes)
+  self:feed ""
+  if other and other.folder then
+    other:copy_to { write = function(_, bytes) self:feed(bytes) end }
+  end
+  replicas.new():write_rows(self.folder, changes)
+  create_wal(self)
+end
+
 function rows:__close()
   if self.reader then self.reader:close() end
   if self.file then self.file:close() end
@@ -87,9 +96,11 @@ function M.order_of(declared)
 end
 
 -- The file stays open between the SELECTs, so that SQLite keeps its schema and its cache.
--- If the caller has set self.hex_blobs, bytes are returned as CSV has them.
+-- If the caller has set self.hex_blobs, bytes are returned as CSV has them. self.steps_max is
+-- nil, or the limit of each SELECT.
 local function run_select(self, request, as_msgpack)
   self.reader, request.hex_blobs = self.reader or archive.reader(self.folder), self.hex_blobs
+  request.steps_max = self.steps_max
   return self.reader:select(request, as_msgpack)
 end
 
@@ -182,7 +193,8 @@ function rows:each_text(name, declared, write)
 end
 
 -- `path` is the export's file, or "-". The temporary folder is beside it, where there is space for
--- as much data. `others` is nil, or lists up to three more paths that a signal should remove.
+-- as much data. `others` is nil, or lists more paths that a signal should remove: up to three, or
+-- four with "-".
 function M.new(path, others)
   local temporary = ((os.getenv "TMPDIR" or ""):match ".+" or "/tmp") .. "/moonclave-export"
   return setmetatable({

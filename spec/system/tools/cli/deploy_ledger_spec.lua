@@ -141,28 +141,40 @@ local function send_traffic(c)
   end
 end
 
-describe("the dry run of a ledger", function()
-  local c
-
-  local function dry_run(edit, ...)
-    local source = LEDGER
+local function write(c, edits)
+  local source = LEDGER
+  for _, edit in ipairs(edits) do
     for i = 2, #edit, 2 do
       local count
       source, count = source:gsub(edit[i]:gsub("%p", "%%%0"), { [edit[i]] = edit[i + 1] })
       assert(count == 1, "the ledger must have this once: " .. edit[i])
     end
-    shell.write(c.app, source)
-    return cluster.moonclave("deploy", c.app, "--dry-run", "--addr=" .. c:address "n1", ...)
   end
+  shell.write(c.app, source)
+end
+
+local function deploy(c, edits, ...)
+  write(c, edits)
+  return cluster.moonclave("deploy", c.app, "--addr=" .. c:address "n1", ...)
+end
+
+-- Returns a cluster that runs the ledger with these edits, and has had some traffic.
+local function started(...)
+  local c = cluster.new { nodes = 1 }
+  c.app = c.folder .. "/fsm.lua"
+  write(c, { ... })
+  c:start()
+  send_traffic(c)
+  return c
+end
+
+describe("the dry run of a ledger", function()
+  local c
+
+  local function dry_run(edit, ...) return deploy(c, { edit }, "--dry-run", ...) end
 
   lazy_setup(function()
-    cluster.run(function()
-      c = cluster.new { nodes = 1 }
-      c.app = c.folder .. "/fsm.lua"
-      shell.write(c.app, LEDGER)
-      c:start()
-      send_traffic(c)
-    end)
+    cluster.run(function() c = started() end)
   end)
   lazy_teardown(function()
     cluster.run(function() c:close() end)
@@ -205,4 +217,79 @@ describe("the dry run of a ledger", function()
     assert.equal(1, code, text)
     assert.matches("batch fails with the new version, in 1 of 4 calls", text)
   end)
+end)
+
+describe("an invariant in the dry run", function()
+  local function declared(name, sql)
+    return { "", "local CENTS", ("fsm.invariants.%s = [[%s]]\nlocal CENTS"):format(name, sql) }
+  end
+  local function migration(code)
+    local text = "{ version = 2 }\nfunction fsm.migrate(state, _, ctx) %s return state end"
+    return { "", "{ version = 1 }", text:format(code) }
+  end
+  local BALANCED =
+    declared("books", "SELECT sum(balance) AS total FROM accounts HAVING total <> 0")
+  local GIFT = migration 'ctx.sql.put("accounts", { id = "gift", balance = 5, held = 0 })'
+
+  cluster.it("stops a deploy that breaks it, but not one that finds it broken", function()
+    local c <close> = started(BALANCED)
+    local function check(expected, part, ...)
+      local code, text = deploy(c, { ... }, "--dry-run")
+      assert.equal(expected, code, text)
+      assert.matches(part, text)
+    end
+    check(
+      1,
+      "sent: the invariant books is broken after the repeated commands, first by { total = <integer #%d+> }",
+      BALANCED,
+      BUGS[1]
+    )
+    check(
+      1,
+      "sent: the invariant books is broken after the migration, first by { total = 5 }",
+      BALANCED,
+      GIFT
+    )
+    check(0, "succeeded\nrollback  possible\ndry run", BALANCED, HARMLESS[6])
+    check(
+      0,
+      "warning   the invariant rich is broken after the migration",
+      declared("rich", "SELECT id FROM accounts WHERE balance > 9")
+    )
+
+    assert.equal(0, (deploy(c, { BALANCED, GIFT }, "--yes", "--force")))
+    check(0, "warning   the invariant books is broken", BALANCED, GIFT, HARMLESS[3])
+  end)
+
+  cluster.it(
+    "is judged by the running version's writes, and by its statement #extra",
+    function()
+      local few = declared("few", "SELECT count(*) AS n FROM holds HAVING n > 8")
+      local c <close> = started(few, BALANCED)
+      local code, text = deploy(c, { few, HARMLESS[3] }, "--dry-run")
+      assert.equal(0, code, text)
+      assert.matches("warning   the invariant few is broken after the repeated commands", text)
+
+      -- These statements cannot run on the running version's tables.
+      local statement = "SELECT id FROM holds WHERE stage = 'voided'"
+      assert.equal(1, (deploy(c, { declared("books", statement), HARMLESS[8] }, "--dry-run")))
+      assert.equal(0, (deploy(c, { BALANCED, GIFT }, "--yes", "--force")))
+      assert.equal(
+        0,
+        (deploy(c, { declared("books", statement), GIFT, HARMLESS[8] }, "--dry-run"))
+      )
+
+      local endless =
+        "WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n FROM r) SELECT max(n) FROM r"
+      write(c, { declared("endless", endless), GIFT })
+      local script = [[require "moonclave.cli.deploy.invariants".STEPS_MAX = 1000
+      deploy(%q, { dry_run = true })]]
+      code, text = cluster.moonclave("repl", c:address "n1", "-e", script:format(c.app))
+      assert.equal(0, code, text)
+      assert.matches(
+        "warning   the dry run has not checked the invariant endless: the SELECT ran until",
+        text
+      )
+    end
+  )
 end)

@@ -76,6 +76,11 @@ static struct slice machine_changes(void *context, uint64_t index)
     return overlay_changes_of(&fsm->rows->overlay, index);
 }
 
+struct slice fsm_kept_changes(const struct fsm *fsm)
+{
+    return buffer_slice(&fsm->rows->overlay.changes);
+}
+
 static struct slice machine_reads(void *context, uint64_t index)
 {
     const struct read_record *record = &((const struct fsm *)context)->rows->record;
