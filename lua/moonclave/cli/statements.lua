@@ -27,6 +27,23 @@ function M.normalized(statement)
   return (text:gsub("(%f[%w_][%a_][%w_]*) %. %f[%a_*?]", "%1."))
 end
 
+---Returns the set of a statement's words and quoted names, in lower case, and that of the names of
+---its parameters. Strings and comments have none.
+---@param statement string
+---@return table<string, true> words
+---@return table<string, true> parameters
+function M.names(statement)
+  local words, parameters = {}, {}
+  for _, token in ipairs(tokens_of(statement)) do
+    if token.kind == "P" then
+      parameters[token.text:sub(2)] = true
+    elseif token.text then
+      words[token.text:lower()] = true
+    end
+  end
+  return words, parameters
+end
+
 ---Returns the statements of an input, and whether the last one ends with a semicolon. They must
 ---keep their spaces and comments, which tokens lack, so this function skips the quotes by itself.
 ---@param text string

@@ -5,6 +5,8 @@ local collections = require "moonclave.base.collections"
 local null = require "moonclave.channel".null
 local rows = require "moonclave.cli.deploy.rows"
 local samples = require "moonclave.cli.deploy.sample"
+local statements = require "moonclave.cli.statements"
+local tokens_of = require "moonclave.sandbox.sql_tokens"
 
 local M = {}
 M.__index = M
@@ -58,30 +60,42 @@ end
 
 -- Returns true if a statement names one of a set of tables, or its search index.
 local function reads(statement, tables)
-  for word in statement:lower():gmatch "[%w_]+" do
-    for name in pairs(tables) do
-      if word == name:lower() or word == name:lower() .. "_search" then return true end
-    end
+  local words = statements.names(statement)
+  for name in pairs(tables) do
+    if words[name:lower()] or words[name:lower() .. "_search"] then return true end
   end
   return false
 end
 
+local function selects_all(statement)
+  local text = statements.normalized(statement)
+  return text:find "%* ," or text:find "%* from "
+end
+
 local function skipped(why) return { code = "skipped", body = why } end
+
+local function with_user_renamed(statement)
+  local by_end = {}
+  for _, token in ipairs(tokens_of(statement)) do
+    if token.source == ":user" then by_end[token.last + 1] = ":" .. USER end
+  end
+  return (statement:gsub(":user()", by_end))
+end
 
 -- Runs a version's statement, if it has one and `checked` has the arguments for it.
 local function select(self, version, call, checked)
   local statement, arguments = version.statements[call.name], checked.body
   if not statement or checked.code ~= "ok" then return checked end
 
-  local uses
-  statement, uses = statement:gsub("%f[:%w_]:user%f[^%w_]", ":" .. USER)
+  local _, parameters = statements.names(statement)
+  statement = with_user_renamed(statement)
   if arguments == null then arguments = {} end
   if type(arguments) == "table" and arguments[1] == nil then
     arguments = collections.merge({}, arguments)
-    for name in statement:gmatch ":([%w_]+)" do
-      if arguments[name] == nil and has_rule(version, call.name) then arguments[name] = null end
+    for name in pairs(has_rule(version, call.name) and parameters or {}) do
+      if arguments[name] == nil and name ~= "user" then arguments[name] = null end
     end
-    if uses > 0 then arguments[USER] = call.user and call.user.id or null end
+    if parameters.user then arguments[USER] = call.user and call.user.id or null end
   end
 
   local where = self.cluster:where(SELECT_S)
@@ -117,7 +131,7 @@ function M:complete(call, old, new)
   local has_other_schema = reads(statement, self.has_other_schema)
   if reads(statement, self.has_other_rows) then
     return old, skipped "the migration changes rows that it reads"
-  elseif has_other_schema and statement:find "%*%s*[,fF]" then
+  elseif has_other_schema and selects_all(statement) then
     return old, skipped "it selects all columns of a table that changes"
   end
 

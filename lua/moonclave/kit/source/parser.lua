@@ -23,11 +23,12 @@
 --   "break", "goto"
 --
 -- A variable is { name, line, scope, value, assigned }, where `value` is its initial value, and
--- `assigned` lists the "assign" statements that change it. A scope describes a function as
--- { parent, line, parameters, is_vararg, name }, with the name as it is written. `parent` is nil
+-- `assigned` lists the "assign" statements that change it. The value of a loop's variable has the
+-- kind "walked", and the loop's first expression as `of`. A scope describes a function as
+-- { node, parent, parameters, is_vararg, name }, with the name as it is written. `parent` is nil
 -- for the file itself.
+local collections = require "moonclave.base.collections"
 local keywords = require "moonclave.base.printer".keywords
-local set = require "moonclave.base.collections".set
 
 local M = {}
 
@@ -48,7 +49,7 @@ local function long_bracket(text, at)
 end
 
 local LAST_DIGIT = ("9"):byte() -- Letters and the underscore come after it.
-local PAIRS = set { "==", "~=", "<=", ">=", "<<", ">>", "//", "::", ".." }
+local PAIRS = collections.set { "==", "~=", "<=", ">=", "<<", ">>", "//", "::", ".." }
 
 -- Returns the type and the last position of the token or comment at `at`, which is not a word, and
 -- the value of a string.
@@ -76,10 +77,12 @@ local function scan(text, at)
   return symbol, at + #symbol - 1
 end
 
--- Returns the tokens as a list of { type, text, line, offset }. Its field `comments` has the
--- comments by line.
+---Returns the tokens as a list of { type, text, line, offset }. Its field `comments` has the
+---comments by line.
+---@param text string
+---@return table
 function M.tokens(text)
-  local list, count = { comments = {} }, 0
+  local list = { comments = {} }
   local at = text:find "^#" and (text:find("\n", 1, true) or #text + 1) or 1
   local line, line_end = 1, text:find("\n", 1, true)
 
@@ -98,423 +101,301 @@ function M.tokens(text)
     if kind == "comment" then
       list.comments[line] = value
     else
-      count = count + 1
-      list[count] = { type = kind, text = value, line = line, offset = first }
+      list[#list + 1] = { type = kind, text = value, line = line, offset = first }
     end
     at = last + 1
   end
 
-  list[count + 1] = { type = "end of file", text = "", line = line }
+  list[#list + 1] = { type = "end of file", text = "", line = line }
   return list
 end
 
 -- ---- the grammar ----
 
-local UNARY = { ["not"] = true, ["#"] = true, ["-"] = true, ["~"] = true }
--- The left and right priorities of the operators, as in Lua's manual.
-local BINARY = {
-  ["+"] = { 10, 10 },
-  ["-"] = { 10, 10 },
-  ["*"] = { 11, 11 },
-  ["/"] = { 11, 11 },
-  ["//"] = { 11, 11 },
-  ["%"] = { 11, 11 },
-  ["^"] = { 14, 13 },
-  [".."] = { 9, 8 },
-  ["<<"] = { 7, 7 },
-  [">>"] = { 7, 7 },
-  ["&"] = { 6, 6 },
-  ["~"] = { 5, 5 },
-  ["|"] = { 4, 4 },
-  ["=="] = { 3, 3 },
-  ["~="] = { 3, 3 },
-  ["<"] = { 3, 3 },
-  [">"] = { 3, 3 },
-  ["<="] = { 3, 3 },
-  [">="] = { 3, 3 },
-  ["and"] = { 2, 2 },
-  ["or"] = { 1, 1 },
-}
-local UNARY_PRIORITY = 12
-local BLOCK_ENDS = set { "end", "else", "elseif", "until", "end of file" }
+local UNARY = collections.set { "not", "#", "-", "~" }
+-- The binary operators in the order of Lua's manual. Only `^` binds more tightly than a unary one.
+local LEVELS =
+  { "or", "and", "< > <= >= ~= ==", "|", "~", "&", "<< >>", "..", "+ -", "* / // %", "^" }
+local RIGHT_ASSOCIATIVE = collections.set { "..", "^" }
+local WORDS = collections.set { "nil", "true", "false", "..." }
+local BLOCK_ENDS = collections.set { "end", "else", "elseif", "until", "end of file" }
 
-local function peek(self) return self.tokens[self.at].type end
-
-local function take(self, wanted)
-  local token = self.tokens[self.at]
-  if wanted and token.type ~= wanted then
-    error(("line %d: %s expected near %s"):format(token.line, wanted, token.text), 0)
+local PRIORITIES = {}
+for priority, operators in ipairs(LEVELS) do
+  for operator in operators:gmatch "%S+" do
+    PRIORITIES[operator] = priority
   end
-  self.at = self.at + 1
+end
+
+-- The state of M.parse. `visible` has the variables by name, and `naming` is the key of the field
+-- that is being read, after which a function in it is named.
+local tokens, at, scope, visible, naming
+
+local function peek() return tokens[at].type end
+
+local function take(wanted)
+  local token = tokens[at]
+  assert(not wanted or token.type == wanted, wanted)
+  at = at + 1
   return token
 end
 
-local function accept(self, kind)
-  if peek(self) ~= kind then return nil end
-  return take(self)
-end
+local function accept(kind) return peek() == kind and take() end
 
-local function declare(self, name, line, value)
-  local variable =
-    { name = name, line = line, scope = self.scope, value = value, assigned = {} }
-  local block = self.block
-  block[#block + 1] = variable
-  return variable
-end
-
-local function find(self, name)
-  local block = self.block
-  while block do
-    for i = #block, 1, -1 do
-      if block[i].name == name then return block[i] end
-    end
-    block = block.outer
+-- Reads items that commas separate.
+local function list_of(read)
+  local list = { (read()) }
+  while accept "," do
+    list[#list + 1] = read()
   end
-  return nil
-end
-
-local function open(self) self.block = { outer = self.block } end
-local function close(self) self.block = self.block.outer end
-
-local expression, statements
-
-local function name_expression(self, token)
-  local name = token.text
-  return { kind = "name", name = name, line = token.line, variable = find(self, name) }
-end
-
--- Reads a function's parameters and body, after `function` and its name.
-local function body(self, line, name, is_method)
-  local scope = { parent = self.scope, line = line, name = name, parameters = {} }
-  local node = { kind = "function", line = line, scope = scope }
-  self.scope = scope
-  open(self)
-
-  if is_method then scope.parameters[1] = declare(self, "self", line) end
-  take(self, "(")
-  while peek(self) ~= ")" do
-    scope.is_vararg = accept(self, "...") ~= nil
-    if not scope.is_vararg then
-      local token = take(self, "name")
-      scope.parameters[#scope.parameters + 1] = declare(self, token.text, token.line)
-    end
-    if not accept(self, ",") then break end
-  end
-  take(self, ")")
-
-  node.body = statements(self)
-  take(self, "end")
-  close(self)
-  self.scope = scope.parent
-  return node
-end
-
--- Reads a table constructor. Functions in its fields are named after their key.
-local function constructor(self)
-  local node = { kind = "table", line = take(self, "{").line, items = {} }
-  node.fields, node.subscripts = {}, {}
-  while peek(self) ~= "}" do
-    local key
-    if peek(self) == "name" and self.tokens[self.at + 1].type == "=" then
-      key = take(self).text
-      take(self, "=")
-    elseif accept(self, "[") then
-      local node_key = expression(self)
-      node.subscripts[#node.subscripts + 1] = node_key
-      key = node_key.kind == "value" and tostring(node_key.value) or nil
-      take(self, "]")
-      take(self, "=")
-    end
-
-    self.naming = key
-    local item = expression(self)
-    self.naming, item.field, item.owner = nil, key, node
-    node.items[#node.items + 1] = item
-    if key then node.fields[key] = item end
-    if not (accept(self, ",") or accept(self, ";")) then break end
-  end
-
-  take(self, "}")
-  return node
-end
-
-local function arguments(self)
-  local token = self.tokens[self.at]
-  if token.type == "string" then
-    return { { kind = "value", value = take(self).text, type = "string", line = token.line } }
-  end
-  if token.type == "{" then return { constructor(self) } end
-  take(self, "(")
-  local list = {}
-  while peek(self) ~= ")" do
-    list[#list + 1] = expression(self)
-    if not accept(self, ",") then break end
-  end
-  take(self, ")")
   return list
 end
 
-local function suffixed(self)
-  local node
-  if accept(self, "(") then
-    local inner = expression(self)
-    take(self, ")")
-    node = inner.kind == "call" and { kind = "other", line = inner.line, operand = inner }
-      or inner
-  else
-    node = name_expression(self, take(self, "name"))
+-- Returns the result of `read`, whose variables are visible only within it.
+local function in_block(read)
+  local outer = visible
+  visible = setmetatable({}, { __index = outer })
+  local result = read()
+  visible = outer
+  return result
+end
+
+local function declare(token, value)
+  local name = token.text
+  visible[name] =
+    { name = name, line = token.line, scope = scope, value = value, assigned = {} }
+  return visible[name]
+end
+
+-- ---- expressions ----
+
+local expression, statements
+
+local function name_expression()
+  local token = take "name"
+  return { kind = "name", name = token.text, line = token.line, variable = visible[token.text] }
+end
+
+-- Reads a function's parameters and body, after `function` and its name.
+local function body(line, name, is_method)
+  local node, parameters = { kind = "function", line = line }, {}
+  scope, naming = { node = node, parent = scope, name = name, parameters = parameters }, nil
+  node.body = in_block(function()
+    parameters[1] = is_method and declare { text = "self", line = line } or nil
+    take "("
+    repeat
+      if peek() == "name" then table.insert(parameters, declare(take())) end
+      scope.is_vararg = accept "..."
+    until not accept ","
+    take ")"
+    return statements()
+  end)
+  take "end"
+  node.scope, scope = scope, scope.parent
+  return node
+end
+
+-- Reads an expression and the token that ends it.
+local function expression_until(ending)
+  local node = expression()
+  take(ending)
+  return node
+end
+
+local function constructor()
+  local node =
+    { kind = "table", line = take("{").line, items = {}, fields = {}, subscripts = {} }
+  while not accept "}" do
+    local subscript = accept "[" and expression_until "]"
+    local key = subscript and subscript.value
+      or peek() == "name" and tokens[at + 1].type == "=" and take().text
+      or nil
+    accept "="
+
+    naming = key
+    local item = expression()
+    naming, item.field, item.owner = nil, key, node
+    table.insert(node.items, item)
+    if subscript then table.insert(node.subscripts, subscript) end
+    if key then node.fields[key] = item end
+    if not accept "," then accept ";" end
   end
+  return node
+end
+
+local function constant()
+  local token = take()
+  return { kind = "value", value = token.text, type = token.type, line = token.line }
+end
+
+local function arguments()
+  if not accept "(" then return { peek() == "{" and constructor() or constant() } end
+  local list = peek() == ")" and {} or list_of(expression)
+  take ")"
+  return list
+end
+
+local function suffixed()
+  local inner = accept "(" and expression_until ")"
+  local node = inner or name_expression()
+  if node.kind == "call" then node = { kind = "other", line = node.line, operand = node } end
 
   while true do
-    local kind, line = peek(self), self.tokens[self.at].line
-    if kind == "." then
-      take(self)
-      node = { kind = "index", base = node, key = take(self, "name").text, line = line }
-    elseif kind == "[" then
-      take(self)
-      local key = expression(self)
-      take(self, "]")
-      node = {
-        kind = "index",
-        base = node,
-        key = key.kind == "value" and tostring(key.value) or nil,
-        subscript = key,
-        line = line,
-      }
-    elseif kind == ":" then
-      take(self)
-      local method = take(self, "name").text
-      node = {
-        kind = "call",
-        target = node,
-        method = method,
-        arguments = arguments(self),
-        line = line,
-      }
-    elseif kind == "(" or kind == "string" or kind == "{" then
-      node = { kind = "call", target = node, arguments = arguments(self), line = line }
+    local kind, line = peek(), tokens[at].line
+    if accept "." then
+      node = { kind = "index", base = node, key = take("name").text, line = line }
+    elseif accept "[" then
+      local key = expression_until "]"
+      node = { kind = "index", base = node, key = key.value, subscript = key, line = line }
+    elseif kind == ":" or kind == "(" or kind == "string" or kind == "{" then
+      local method = accept ":" and take("name").text or nil
+      node =
+        { kind = "call", target = node, method = method, arguments = arguments(), line = line }
     else
       return node
     end
   end
 end
 
-local function simple(self)
-  local token = self.tokens[self.at]
-  local kind = token.type
-  if kind == "number" or kind == "string" then
-    take(self)
-    return { kind = "value", value = token.text, type = kind, line = token.line }
-  elseif kind == "nil" or kind == "true" or kind == "false" or kind == "..." then
-    take(self)
-    return { kind = "other", word = kind, line = token.line, offset = token.offset }
-  elseif kind == "{" then
-    return constructor(self)
-  elseif kind == "function" then
-    take(self)
-    local name = self.naming
-    self.naming = nil
-    return body(self, token.line, name)
+local function operand()
+  local token = tokens[at]
+  local kind, line = token.type, token.line
+  if kind == "number" or kind == "string" then return constant() end
+  if kind == "{" then return constructor() end
+  if accept "function" then return body(line, naming) end
+  if WORDS[kind] then
+    return { kind = "other", word = kind, line = line, offset = take().offset }
   end
-  return suffixed(self)
+  if not UNARY[kind] then return suffixed() end
+  return { kind = "other", line = line, operator = take().type, operand = expression(#LEVELS) }
 end
 
-function expression(self, limit)
-  limit = limit or 0
-  local token, node = self.tokens[self.at]
-  if UNARY[token.type] then
-    take(self)
-    node = {
-      kind = "other",
-      line = token.line,
-      operator = token.type,
-      operand = expression(self, UNARY_PRIORITY),
-    }
-  else
-    node = simple(self)
-  end
-
-  local operator = self.tokens[self.at]
-  while BINARY[operator.type] and BINARY[operator.type][1] > limit do
-    take(self)
-    local right = expression(self, BINARY[operator.type][2])
-    -- The value of `a or {}` may be either operand.
-    node = {
-      kind = "other",
-      line = token.line,
-      left = node,
-      right = right,
-      operator = operator.type,
-    }
-    operator = self.tokens[self.at]
+-- Reads an expression whose operators have at least the priority `min`.
+function expression(min)
+  local line, node = tokens[at].line, operand()
+  while (PRIORITIES[peek()] or 0) >= (min or 1) do
+    local operator = take().type
+    local right = expression(PRIORITIES[operator] + (RIGHT_ASSOCIATIVE[operator] and 0 or 1))
+    node = { kind = "other", line = line, left = node, right = right, operator = operator }
   end
   return node
 end
 
-local function expressions(self)
-  local list = { expression(self) }
-  while accept(self, ",") do
-    list[#list + 1] = expression(self)
-  end
+-- ---- statements ----
+
+local function block()
+  local list = in_block(statements)
+  take "end"
   return list
 end
 
-local function block_until(self, ...)
-  open(self)
-  local list = statements(self)
-  close(self)
-  for _, word in ipairs { ... } do
-    take(self, word)
-  end
-  return list
-end
-
-local statement = {}
-
-statement["if"] = function(self)
-  local branches = {}
-  repeat
-    local branch = { kind = "branch", line = self.tokens[self.at].line }
-    if take(self).type ~= "else" then
-      branch.condition = expression(self)
-      take(self, "then")
-    end
-    branch.body = block_until(self)
-    branches[#branches + 1] = branch
-  until accept(self, "end")
-  return { kind = "if", branches = branches }
-end
-
-statement["while"] = function(self)
-  take(self)
-  local condition = expression(self)
-  take(self, "do")
-  return { kind = "while", condition = condition, body = block_until(self, "end") }
-end
-
-statement["do"] = function(self)
-  take(self)
-  return { kind = "do", body = block_until(self, "end") }
-end
-
-statement["repeat"] = function(self)
-  take(self)
-  open(self)
-  local node = { kind = "repeat", body = statements(self) }
-  take(self, "until")
-  node.condition = expression(self)
-  close(self)
-  return node
-end
-
-statement["for"] = function(self)
-  take(self)
-  local names = { take(self, "name") }
-  while accept(self, ",") do
-    names[#names + 1] = take(self, "name")
-  end
-  take(self) -- `=` or `in`
-  local values = expressions(self)
-  take(self, "do")
-  open(self)
-  local node = { kind = "for", variables = {}, values = values }
-  for i, token in ipairs(names) do
-    local value = { kind = "walked", of = values[1], position = i }
-    node.variables[i] = declare(self, token.text, token.line, value)
-  end
-  node.body = statements(self)
-  close(self)
-  take(self, "end")
-  return node
+-- Reads the name of a new variable, and skips an attribute such as <const>.
+local function new_name()
+  local token = take "name"
+  if accept "<" then at = at + 2 end
+  return token
 end
 
 local function assignment(targets, values)
-  local node = { kind = "assign", targets = targets, values = values }
+  local node = { targets = targets, values = values, kind = "assign" }
   for _, target in ipairs(targets) do
     if target.variable then table.insert(target.variable.assigned, node) end
   end
   return node
 end
 
--- Reads a statement like `function a.b:c()`.
-statement["function"] = function(self)
-  local line = take(self).line
-  local node = name_expression(self, take(self, "name"))
-  local text, is_method = node.name, false
-  while peek(self) == "." or peek(self) == ":" do
-    is_method = take(self).type == ":"
-    local key = take(self, "name").text
-    node = { kind = "index", base = node, key = key, line = line }
-    text = text .. "." .. key
-  end
-  return assignment({ node }, { body(self, line, text, is_method) })
-end
+-- Each function reads the rest of a statement after its first token, which it gets. That token is
+-- also the kind of the result, unless the function gives it another.
+local statement = {}
 
-statement["local"] = function(self)
-  local line = take(self).line
-  if accept(self, "function") then
-    local name = take(self, "name")
-    local variable = declare(self, name.text, line)
-    variable.value = body(self, line, name.text)
-    return { kind = "local", variables = { variable }, values = { variable.value } }
-  end
-
-  local names = {}
+statement["if"] = function(token)
+  local branches = {}
   repeat
-    names[#names + 1] = take(self, "name")
-    if accept(self, "<") then
-      take(self, "name")
-      take(self, ">")
+    local condition = token.type ~= "else" and expression_until "then" or nil
+    local list = in_block(statements)
+    table.insert(
+      branches,
+      { kind = "branch", line = token.line, condition = condition, body = list }
+    )
+    token = take()
+  until token.type == "end"
+  return { branches = branches }
+end
+
+statement["while"] = function() return { condition = expression_until "do", body = block() } end
+statement["do"] = function() return { body = block() } end
+
+statement["repeat"] = function()
+  return in_block(function()
+    local list = statements()
+    take "until"
+    return { body = list, condition = expression() }
+  end)
+end
+
+statement["for"] = function()
+  local names = list_of(new_name)
+  take() -- `=` or `in`
+  local values, variables = list_of(expression), {}
+  take "do"
+  return in_block(function()
+    for i, token in ipairs(names) do
+      variables[i] = declare(token, { kind = "walked", of = values[1] })
     end
-  until not accept(self, ",")
+    return { variables = variables, values = values, body = block() }
+  end)
+end
 
-  local values = accept(self, "=") and expressions(self) or {}
-  local node = { kind = "local", variables = {}, values = values }
-  for i, token in ipairs(names) do
-    node.variables[i] = declare(self, token.text, token.line, values[i])
+-- Reads a statement like `function a.b:c()`.
+statement["function"] = function(token)
+  local node = name_expression()
+  local text, is_method = node.name, false
+  while peek() ~= "(" do
+    is_method = take().type == ":"
+    node = { kind = "index", base = node, key = take("name").text, line = token.line }
+    text = text .. "." .. node.key
   end
-  return node
+  return assignment({ node }, { body(token.line, text, is_method) })
 end
 
-statement["return"] = function(self)
-  take(self)
-  local values = not BLOCK_ENDS[peek(self)] and peek(self) ~= ";" and expressions(self) or {}
-  accept(self, ";")
-  return { kind = "return", values = values }
-end
-
-statement["goto"] = function(self)
-  take(self)
-  take(self, "name")
-  return { kind = "goto" }
-end
-
-statement["break"] = function(self) return { kind = take(self).type } end
-statement[";"] = function(self) take(self) end
-
-statement["::"] = function(self)
-  take(self)
-  take(self, "name")
-  take(self, "::")
-end
-
--- Reads a call or an assignment.
-local function expression_statement(self)
-  local targets = { suffixed(self) }
-  while accept(self, ",") do
-    targets[#targets + 1] = suffixed(self)
+statement["local"] = function(token)
+  if accept "function" then
+    local variable = declare(take "name")
+    variable.value = body(token.line, variable.name)
+    return { variables = { variable }, values = { variable.value } }
   end
-  if not accept(self, "=") then return targets[1] end
-  return assignment(targets, expressions(self))
+
+  local names, variables = list_of(new_name), {}
+  local values = accept "=" and list_of(expression) or {}
+  for i, name in ipairs(names) do
+    variables[i] = declare(name, values[i])
+  end
+  return { variables = variables, values = values }
 end
 
-function statements(self)
+statement["return"] = function()
+  return { values = not BLOCK_ENDS[peek()] and peek() ~= ";" and list_of(expression) or {} }
+end
+
+statement["goto"] = function() return { label = take("name").text } end
+statement["break"] = function() return {} end
+statement["::"] = function() at = at + 2 end
+statement[";"] = function() end
+
+local function call_or_assignment()
+  local targets = list_of(suffixed)
+  return accept "=" and assignment(targets, list_of(expression)) or targets[1]
+end
+
+function statements()
   local list = {}
-  while not BLOCK_ENDS[peek(self)] do
-    local line = self.tokens[self.at].line
-    local node = (statement[peek(self)] or expression_statement)(self)
-    if node then node.line = node.line or line end
-    list[#list + 1] = node
+  while not BLOCK_ENDS[peek()] do
+    local token, read = tokens[at], statement[peek()]
+    local node = read and read(take()) or not read and call_or_assignment()
+    if node then
+      node.kind, node.line = node.kind or token.type, node.line or token.line
+      table.insert(list, node)
+    end
   end
   return list
 end
@@ -523,12 +404,12 @@ end
 ---@return table root  the file as an expression of the kind "function"; tree.lua walks it
 ---@return table<integer, string> comments  by line
 function M.parse(text)
-  local file = { parameters = {}, line = 1 }
-  local self = { tokens = M.tokens(text), at = 1, scope = file }
-  open(self)
-  local root = { kind = "function", line = 1, scope = file, body = statements(self) }
-  take(self, "end of file")
-  return root, self.tokens.comments
+  local root = { kind = "function", line = 1 }
+  tokens, at, scope, visible, naming =
+    M.tokens(text), 1, { node = root, parameters = {} }, {}, nil
+  root.scope, root.body = scope, statements()
+  take "end of file"
+  return root, tokens.comments
 end
 
 ---Returns the first line on which a string has bytes that are not UTF-8, and the advice. Clients

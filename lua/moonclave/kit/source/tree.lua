@@ -104,13 +104,18 @@ function M.is_named(node, name)
   return M.name_of(node) == name or M.name_of(M.value_of(node)) == name
 end
 
+---Returns the key of an index as ".name", or as "[...]" if it is not a name.
+---@param node table
+---@return string
+function M.key_text(node)
+  return (node.key or ""):find "^[%a_][%w_]*$" and "." .. node.key or "[...]"
+end
+
 ---Returns an expression such as `a.b[c]` as a text, in which "..." stands for all but names.
 ---@param node table
 ---@return string
 function M.text_of(node)
-  if node.kind ~= "index" then return node.name or "..." end
-  local is_name = node.key and node.key:find "^[%a_][%w_]*$"
-  return M.text_of(node.base) .. (is_name and "." .. node.key or "[...]")
+  return node.base and M.text_of(node.base) .. M.key_text(node) or node.name or "..."
 end
 
 ---Returns the name of a global if a node is one.

@@ -315,7 +315,8 @@ describe("check, for a function with ten times as many branches,", function()
           table.concat(branches)
         ),
     }
-    local app = { files = files, served = {}, sql = { tables = {} } }
+    local program = require "moonclave.kit.source.program".of(files)
+    local app = { program = program, served = {}, sql = { tables = {} } }
     follow_paths(app, function() end)
 
     collectgarbage "stop"

@@ -3,7 +3,6 @@
 local collections = require "moonclave.base.collections"
 local paths = require "moonclave.cli.check.paths.path"
 local runner = require "moonclave.cli.check.paths.runner"
-local tree = require "moonclave.kit.source.tree"
 local values = require "moonclave.cli.check.paths.values"
 
 ---@type (fun(served: table, tables: table): moonclave.cli.check.path_rule)[]
@@ -16,8 +15,7 @@ local CONTEXT, STATE, field, index = values.CONTEXT, values.STATE, values.field,
 
 ---Where something happens in the source.
 ---@class moonclave.cli.check.site
----@field file source.tree
----@field line integer
+---@field node table
 ---@field path moonclave.cli.check.path  It changes as the command goes on.
 ---@field is_migration boolean
 
@@ -32,10 +30,9 @@ local CONTEXT, STATE, field, index = values.CONTEXT, values.STATE, values.field,
 -- ---- the functions whose results matter ----
 
 local function load_file(run, path)
-  local file = not run.loaded[path] and run.files[path] and tree.parse(path, run.files[path])
-  if file then
+  if run.roots[path] and not run.loaded[path] then
     run.loaded[path], run.steps = values.unknown(), 0
-    local chunk = { kind = "function", node = file.root, file = file }
+    local chunk = { kind = "function", node = run.roots[path] }
     run.loaded[path] = runner.invoke(run, chunk, {})[1] or run.loaded[path]
   end
   return run.loaded[path]
@@ -156,8 +153,8 @@ local function enter_rest(run, is_api)
   end
 end
 
-local function new_run(files, rules)
-  local run = { files = files, rules = rules, loaded = {}, modules = {}, functions = {} }
+local function new_run(roots, rules)
+  local run = { roots = roots, rules = rules, loaded = {}, modules = {}, functions = {} }
   run.is_running = {}
 
   function run.library(callee, arguments)
@@ -166,8 +163,7 @@ local function new_run(files, rules)
   end
 
   function run.tell(event, node, ...)
-    local site = { file = run.frame.file, line = node.line, path = run.path }
-    site.is_migration = run.is_migration
+    local site = { node = node, path = run.path, is_migration = run.is_migration }
     for _, rule in ipairs(rules) do
       if rule[event] then rule[event](site, ...) end
     end
@@ -179,13 +175,12 @@ end
 ---@param subject check.app
 ---@param report check.report
 return function(subject, report)
-  local files, served = subject.files, subject.served
-  local rules = {}
+  local served, rules = subject.served, {}
   for i, new in ipairs(RULES) do
     rules[i] = new(served, subject.sql.tables)
   end
 
-  local run, declare = new_run(tree.own_files(files), rules), served.declare or {}
+  local run, declare = new_run(subject.program.roots, rules), served.declare or {}
   start(run)
   local app = load_file(run, "fsm.lua")
   run.app = field(app, "commands") and app or run.app
@@ -200,8 +195,6 @@ return function(subject, report)
   enter_rest(run, true)
 
   for _, rule in ipairs(rules) do
-    rule.finish(
-      function(site, name, text) report({ path = site.file.path, line = site.line }, name, text) end
-    )
+    rule.finish(function(site, name, text) report(site.node, name, text) end)
   end
 end

@@ -24,7 +24,7 @@ local ITERATORS = { ipairs = true, pairs = true, range = true }
 
 ---@class moonclave.cli.check.run
 ---@field path moonclave.cli.check.path?  nil after an error, a `return` or a `break`
----@field frame table  the running function: its file, its locals, and the paths that have left it
+---@field frame table  the running function: its locals, and the paths that have left it
 ---@field steps integer
 ---@field is_running table<table, boolean>  by the node of a function; nil if it has never run
 ---@field functions moonclave.cli.check.value[]  all that the code has created
@@ -56,7 +56,7 @@ function M.invoke(run, callee, arguments)
   end
 
   local locals = setmetatable({}, { __index = callee.locals })
-  local frame = { file = callee.file, locals = locals, returns = {} }
+  local frame = { locals = locals, returns = {} }
   frame.rest = { table.unpack(arguments, #node.scope.parameters + 1) }
   run.frame, run.is_running[node] = frame, true
   for i, parameter in ipairs(node.scope.parameters) do
@@ -202,13 +202,10 @@ function expression.call(run, node)
 end
 
 function expression.table(run, node)
-  local built, names, count = values.table(), {}, 0
-  for name, item in pairs(node.fields) do
-    names[item] = name
-  end
+  local built, count = values.table(), 0
   for _, item in ipairs(node.items) do
-    count = count + (names[item] and 0 or 1)
-    local key, value = constant(names[item] or count), evaluate(run, item)
+    count = count + (item.field and 0 or 1)
+    local key, value = constant(item.field or count), evaluate(run, item)
     store(run, built, key, value, item)
     note_home(formula("index", built, key), value)
   end
@@ -216,8 +213,7 @@ function expression.table(run, node)
 end
 
 expression["function"] = function(run, node)
-  local frame = run.frame
-  local closure = { kind = "function", node = node, file = frame.file, locals = frame.locals }
+  local closure = { kind = "function", node = node, locals = run.frame.locals }
   table.insert(run.functions, closure)
   return closure
 end

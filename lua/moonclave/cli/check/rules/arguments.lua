@@ -12,7 +12,7 @@ local HTTP2 = "%s runs %s, which rejects the option `http2`: upgrade that member
 -- Returns the file in kit/meta that may describe the function of a call.
 local function annotations_for(program, call)
   local module, is_of_fsm = call.name:match "^(%w+)%.", program.fsm.has[call.node.path]
-  if module == "ctx" then return not program:may_be_own(call) and "fsm" end
+  if module == "ctx" then return is_of_fsm and not program:may_be_own(call) and "fsm" end
   if not module then return is_of_fsm and "fsm" end
   return not (is_of_fsm and module == "moonclave") and annotations.FILES[module]
 end

@@ -27,7 +27,10 @@ local function tested_names(program)
   local tested = {}
   for _, node in ipairs(program.fsm.nodes) do
     local call = program.calls[node]
-    if node.key and node.base.key == "commands" then tested[node.key] = true end
+    local is_defined = node.new_value and program:resolve(node.new_value).scope
+    if node.key and node.base.key == "commands" and not is_defined then
+      tested[node.key] = true
+    end
     if call and call.callee.key == "has" then
       collections.merge(tested, collections.set(constants_of(program, call.arguments[1])))
     end
@@ -72,11 +75,12 @@ return function(app, report)
 
   for _, call in ipairs(program.all.calls) do
     local kind = KINDS[call.name]
+    local is_timer = TIMERS[call.name] and program.fsm.has[call.node.path]
     if kind then
       check(kind, call.arguments[1], kind == "query" and app.served.queries or commands)
-    elseif TIMERS[call.name] and is_of_app(program, call.callee.base) then
+    elseif is_timer and is_of_app(program, call.callee.base) then
       check("command", call.arguments[2], commands)
-    elseif TIMERS[call.name] and not program:may_be_own(call) then
+    elseif is_timer and not program:may_be_own(call) then
       check("command", call.arguments[2], of_modules, true)
     end
   end

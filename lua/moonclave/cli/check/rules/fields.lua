@@ -73,28 +73,28 @@ local function check_route(app, route, report)
   end
 end
 
+local function functions_of(module)
+  local set = {}
+  for name in pairs(annotations.of(annotations.FILES[module])) do
+    set[name:match("^" .. module .. "%.([%w_]+)") or 0] = true
+  end
+  return set
+end
+
 -- The global `moonclave` of the state machine is left to fsm/globals.lua.
 local function check_modules(program, report)
-  local unknown, is_assigned = {}, {}
-  for _, node in ipairs(program.all.nodes) do
-    local module = node.key and program:name_of(node.base)
-    local is_global = module and tree.global_of(program:resolve(node.base))
-    local is_of_api = module == "moonclave" and not program.fsm.has[node.path]
-    if annotations.FILES[module] and (not is_global or is_of_api) then
-      local name = module .. "." .. node.key
-      is_assigned[name] = is_assigned[name] or node.new_value
-      unknown[#unknown + 1] = not annotations.of(annotations.FILES[module])[name] and node
-        or nil
-    end
+  local is_added = {}
+  for _, value in ipairs(program.all.stored) do
+    is_added[value.place and annotations.FILES[program:name_of(value.owner)] and value.field or ""] =
+      true
   end
 
-  for _, node in ipairs(unknown) do
-    local module, functions = program:name_of(node.base), {}
-    for name in pairs(annotations.of(annotations.FILES[module])) do
-      functions[name:match("^" .. module .. "%.([%w_]+)") or 0] = true
-    end
-    local title = module == "moonclave" and module or "moonclave." .. module
-    if not is_assigned[module .. "." .. node.key] then
+  for _, node in ipairs(program.all.nodes) do
+    local module = node.key and not is_added[node.key] and program:name_of(node.base)
+    local title = module and tree.required_by(program:resolve(node.base))
+      or module == "moonclave" and not program.fsm.has[node.path] and module
+    local functions = title and annotations.FILES[module] and functions_of(module)
+    if functions and not functions[node.key] then
       report(
         node,
         "name",

@@ -23,7 +23,7 @@ local TRANSFORMS = collections.set {
 
 -- Returns the expressions that may have given a variable its value.
 local function sources_of_variable(search, variable)
-  local value, owner = variable.value, search.functions[variable.scope]
+  local value = variable.value
   local list = { value and (value.of or value) or search.later_results[variable] }
   for _, statement in ipairs(variable.assigned) do
     for _, target in ipairs(statement.targets) do
@@ -31,7 +31,7 @@ local function sources_of_variable(search, variable)
     end
   end
   local position = tree.position_in(variable.scope.parameters, variable)
-  for _, call in ipairs(position and search.program.callers[owner] or {}) do
+  for _, call in ipairs(position and search.program.callers[variable.scope.node] or {}) do
     list[#list + 1] = call.arguments[position]
   end
   return list
@@ -98,10 +98,8 @@ end
 ---@param report check.report
 return function(app, report)
   local program = app.program
-  local search = { program = program, requests = requests_of(program) }
-  search.functions, search.later_results = {}, {}
+  local search = { program = program, requests = requests_of(program), later_results = {} }
   for _, node in ipairs(program.api.nodes) do
-    if node.scope then search.functions[node.scope] = node end
     for _, variable in ipairs(node.kind == "local" and node.variables or {}) do
       search.later_results[variable] = node.values[#node.values]
     end

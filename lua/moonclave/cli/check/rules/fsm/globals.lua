@@ -39,7 +39,7 @@ local function global_in(program, node)
   local name = tree.global_of(node.base)
   local aliased = not name and tree.global_of(program:resolve(node.base))
   name = name or aliased and not sandbox(aliased) and aliased
-  return name, name and name .. (node.key and "." .. node.key or "[...]")
+  return name, name and name .. tree.key_text(node)
 end
 
 -- Compilers write `unpack or table.unpack` and `math.maxinteger or math.pow(2, 53)` for other
@@ -53,7 +53,7 @@ local function is_for_other_lua(program, node)
   end
   if node.parent.operator ~= "or" or node.parent.right ~= node then return false end
   local name, path = global_in(program, node.parent.left)
-  return name and path:find "^[%w_.]+$" and not sandbox(path)
+  return name and not path:find "%[" and not sandbox(path)
 end
 
 local function check_file(program, file, report)
@@ -71,7 +71,7 @@ local function check_file(program, file, report)
     local name, path = global_in(program, node)
     -- A required module may test for globals while it is loaded: missing ones are nil then.
     local is_judged = name and (file.path == "fsm.lua" or node.within.parent)
-    if is_judged and (node.name or node.key) and not (written[name] or written[path]) then
+    if is_judged and not path:find "%[" and not (written[name] or written[path]) then
       -- A library's member is checked only if the library exists.
       local problem = (node.name or not sandbox(name)) and sandbox(path)
       if problem and not is_for_other_lua(program, node) then

@@ -3,19 +3,11 @@
 -- that is already deployed must keep loading.
 local collections = require "moonclave.base.collections"
 local names = require "moonclave.base.names"
-local tokens_of = require "moonclave.sandbox.sql_tokens"
+local statements = require "moonclave.cli.statements"
 local tree = require "moonclave.kit.source.tree"
 
 local UNUSED = "sql.queries.%s: the SELECT does not use the argument `%s`, so its value has no "
   .. "effect on the rows: use :%s in the statement, or remove it from fsm.declare"
-
-local function parameters_of(statement)
-  local parameters = {}
-  for _, token in ipairs(tokens_of(statement)) do
-    if token.kind == "P" then parameters[token.text:sub(2)] = true end
-  end
-  return parameters
-end
 
 -- Returns true if a check may read a field. A check can pass its arguments to any function, so
 -- every field counts, unless it is only named within commands.
@@ -42,7 +34,7 @@ end
 return function(app, report)
   local declare, has_check = app.served.declare or {}, collections.set(app.sql.checked)
   for _, query in ipairs(names.of(app.sql.queries)) do
-    local parameters = parameters_of(app.sql.queries[query])
+    local _, parameters = statements.names(app.sql.queries[query])
     for _, name in ipairs(names.of((declare[query] or {}).arguments or {})) do
       -- The check of a module's query may be in a rock, whose source is not read.
       local is_used = parameters[name]
