@@ -45,6 +45,7 @@ local NO_LIST = {
 ---@field roles table<table, string>  "state", "ctx" or "flow" for the parameters that are one
 ---@field roots table<string, table>  the files, by path
 ---@field uses table<table, table[]>  the names that read each variable
+---@field mentions table<table, integer>  how many names and fields stand for each value
 ---@field calls table<table, source.call>  by node
 ---@field callers table<table, source.call[]>  by callee
 ---@field members table<table, table>  lists of the values that are assigned into each table, by
@@ -341,13 +342,13 @@ local function link_roles(self)
 end
 
 -- Finds the `a.b` that is followed by `a`, as in `a.b(a)` and `moonclave.try(a.b, a)`.
-local function link_method(call)
+local function link_method(self, call)
   local list = { call.node.target, table.unpack(call.node.arguments) }
   for i, item in ipairs(list) do
-    local method = tree.value_of(item)
-    local object = method.key and tree.value_of(method.base)
+    local method = self:resolve(item)
+    local object = method.key and self:resolve(method.base)
     for at = i + 1, object and math.min(i + 2, #list) or 0 do -- xpcall has its handler in between.
-      local given = tree.value_of(list[at])
+      local given = self:resolve(list[at])
       if (given.variable or given) == (object.variable or object) then
         call.method, call.object = method.key, list[at]
         call.given = { table.unpack(list, at + 1) }
@@ -370,7 +371,7 @@ local function link_call(self, node)
       call.arguments = { table.unpack(node.arguments, PROTECTORS[name]) }
     end
     call.name = self:name_of(callee)
-    link_method(call)
+    link_method(self, call)
   end
   call.callee, self.calls[node] = self:resolve(callee), call
   add_to(self.callers, call.callee, call)
@@ -401,7 +402,7 @@ end
 local link = remembered(function(_, files)
   local self = setmetatable({ roots = {}, members = {}, globals = {}, resolving = {} }, Program)
   self.handlers, self.roles, self.names = {}, {}, {}
-  self.uses, self.calls, self.callers = {}, {}, {}
+  self.uses, self.mentions, self.calls, self.callers = {}, {}, {}, {}
 
   local of_fsm = collections.keys((tree.reached(files, "fsm.lua")))
   local of_api = collections.keys((tree.reached(files, "api.lua")))
@@ -423,7 +424,9 @@ local link = remembered(function(_, files)
   end
   link_roles(self)
   for _, node in ipairs(nodes) do
-    if node.variable and not node.new_value then add_to(self.uses, node.variable, node) end
+    local value = (node.name or node.key) and not node.new_value and self:resolve(node)
+    if value then self.mentions[value] = (self.mentions[value] or 0) + 1 end
+    if value and node.variable then add_to(self.uses, node.variable, node) end
     if node.kind == "call" then link_call(self, node) end
   end
 

@@ -373,6 +373,11 @@ describe("a deploy with keys that expire", function()
   keeps("new times", each "s.sessions[id] = {} expire(s.sessions, id, 9000)")
   keeps("keys that are meant to stay", each "expire(s.sessions, id, nil)")
   keeps(
+    "the same through a local",
+    each "local keep = expire keep(s.sessions, id, nil --[[)]])"
+  )
+  keeps("the same through pcall", each "s.sessions[id] = 1 pcall(expire, s.sessions, id, nil)")
+  keeps(
     "copies that are meant to stay",
     migrate "s.all = copy(s.sessions) for id in pairs(s.all) do expire(s.all, id, nil) end"
   )

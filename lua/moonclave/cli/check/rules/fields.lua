@@ -47,9 +47,9 @@ end
 -- Returns the uses of a function's parameter. A function that is used elsewhere too may read what
 -- another command or route declares, so it has none.
 local function uses_of(program, node, position)
-  local is_shared = node.variable and program.uses[node.variable][2]
-  local scope = not is_shared and (node.variable and node.variable.value or node).scope
-  local parameter = scope and scope.parameters[position]
+  local value = program:resolve(node)
+  local is_shared = value ~= node and program.mentions[value] ~= 1
+  local parameter = value.scope and not is_shared and value.scope.parameters[position]
   return parameter and not parameter.assigned[1] and program.uses[parameter] or {}
 end
 
@@ -85,8 +85,8 @@ end
 local function check_modules(program, report)
   local is_added = {}
   for _, value in ipairs(program.all.stored) do
-    is_added[value.place and annotations.FILES[program:name_of(value.owner)] and value.field or ""] =
-      true
+    local is_of_module = value.place and annotations.FILES[program:name_of(value.owner)]
+    if is_of_module and value.field then is_added[value.field] = true end
   end
 
   for _, node in ipairs(program.all.nodes) do
@@ -110,10 +110,9 @@ return function(app, report)
   local program, declare = app.program, app.served.declare or {}
   for _, value in ipairs(program.all.stored) do
     local list = declare[value.field] and tree.value_of(value.owner) or {}
-    if
-      (list.key == "commands" or list.key == "queries")
-      and program:name_of(list.base) == "fsm"
-    then
+    local kind = list.key or list.field
+    local is_handler = kind == "commands" or kind == "queries"
+    if is_handler and program:name_of(list.base or list.owner) == "fsm" then
       check_record(program, uses_of(program, value, 2), declare[value.field].arguments, report)
     elseif (value.field or ""):find "^%u+ /" then
       check_route(app, value, report)

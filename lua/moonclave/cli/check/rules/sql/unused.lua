@@ -22,7 +22,7 @@ end
 -- Returns the node that declares an argument, or else the one that declares its query.
 local function declaration_of(program, query, name)
   for _, entry in ipairs(program.loadable.named[query:match "[^.]*$"]) do
-    local list = (entry.fields or {}).arguments
+    local list = (program:resolve(entry).fields or {}).arguments
     if list then
       return tree.has(list, function(node) return node.field == name and node end) or entry
     end
