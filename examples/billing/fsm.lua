@@ -20,6 +20,11 @@ fsm.sql.tables.invoices = {
 fsm.sql.queries.invoices =
   "SELECT month, units, cents FROM invoices WHERE tenant = :tenant ORDER BY month"
 
+-- A month's total is the sum of its events.
+fsm.invariants.totals = [[SELECT tenant, month, sum(units) AS surplus
+  FROM (SELECT tenant, month, units FROM usage UNION ALL SELECT tenant, month, -units FROM events)
+  GROUP BY tenant, month HAVING surplus <> 0]]
+
 local TEXT = { type = "string", min = 1, max = 100 }
 local UNITS = { type = "integer", min = 0, max = 1 << 32 }
 local PRICE = { type = "integer", min = 0, max = 100000 }

@@ -7,6 +7,7 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
+#include "node/process/monitor/monitor.h"
 #include "node/script/monitor.h"
 #include "node/script/policy.h"
 #include "replicated/vm/library.h"
@@ -194,6 +195,7 @@ void app_load(struct node *node)
         log_write(LOG_LEVEL_ERROR, "policy", "%s: the membership stays as it is", error.text);
     workers_load(node->workers, fsm_names(node->fsm), host_epoch_index(node->host));
     check_deployed_selects(node);
+    invariants_load(node);
 }
 
 enum error_code app_check(const struct fsm *fsm, const char *id, struct slice bundle,

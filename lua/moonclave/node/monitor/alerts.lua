@@ -63,9 +63,18 @@ return {
     name = "AppCritical",
     severity = "critical",
     duration = "1m",
-    condition = 'max by (job, code) (moonclave_app_problems{severity="critical"}) > 0',
+    condition = "max by (job, code) "
+      .. '(moonclave_app_problems{code!="invariant_broken",severity="critical"}) > 0',
     summary = "The app reports the critical problem `{{ $labels.code }}`. Run `moonclave "
       .. "health` for advice.",
+  },
+  {
+    name = "InvariantBroken",
+    severity = "critical",
+    duration = "0m",
+    condition = "max by (job, name) (moonclave_app_invariant_rows) > 0",
+    summary = "Rows break the invariant `{{ $labels.name }}`. Show them with `moonclave sql "
+      .. "--invariant {{ $labels.name }}`.",
   },
   {
     name = "NodeDown",

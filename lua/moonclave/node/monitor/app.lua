@@ -8,6 +8,7 @@
 -- A problem has the fields of health.lua's problems, and also `severity`, `count` and perhaps
 -- `detail`. That of an import lists its locked SQL `tables`. Only `detail` may contain the data of
 -- users.
+local invariants = require "moonclave.node.monitor.invariants"
 local timezones = require "moonclave.node.monitor.timezones"
 
 local M = {}
@@ -21,6 +22,7 @@ local TASK_FAILURE_MS = 60000 -- the failure of a task is reported for this long
 local TASK_FAILURES_IN_ROW = 3 -- from this many on, a task counts as failing even while it runs
 local DELAYED_MS = 10000 -- results of health functions that are older get a note
 local IDLE_MS = 10000 -- an import or a run without progress for this long counts as stopped
+local UNCHECKED_MS = 300000 -- an invariant whose check has been due for this long is a warning
 local ZONES_SHOWN = 5
 
 local FIELDS = { code = true, count = true, detail = true, message = true, severity = true }
@@ -264,6 +266,29 @@ local function add_stopped_runs(problems, app_health)
   end
 end
 
+-- ---- invariants ----
+
+local function add_invariant(problems, name, result)
+  local rows, subject = result.rows or 0, "the invariant " .. name
+  if rows > 0 then
+    local text = "%s is broken by %s%d row%s: see `moonclave sql --invariant %s`"
+    local bound = rows >= invariants.ROWS_MAX and "at least " or ""
+    text = text:format(subject, bound, rows, rows > 1 and "s" or "", name)
+    add(problems, "invariant_broken", "critical", rows, text)
+  end
+
+  local why = result.is_slow
+      and " is too slow to check within a minute: add an index, or divide it"
+    or result.error and " cannot be checked, because its SELECT fails: correct it, and deploy"
+    or result.waited_ms >= UNCHECKED_MS
+      and (" has waited %d minutes for its check"):format(result.waited_ms // 60000)
+  if why then
+    add(problems, "invariant_unchecked", "warning", 1, subject .. why, result.error)
+  elseif result.index == 0 and result.waited_ms >= DELAYED_MS then
+    add(problems, "invariant_unchecked", "note", 1, subject .. " has not been checked yet")
+  end
+end
+
 -- ---- commands, queries and routes ----
 
 local function add_failing_calls(problems, status)
@@ -383,13 +408,16 @@ local function add_undeployed_app(problems, status)
 end
 
 ---Returns all problems of the app.
----@param status table  the node's status without its nulls, with `app_health` and `failing_calls`
----                     if those are known
+---@param status table  the node's status without its nulls, with `app_health`, `failing_calls` and
+---                     `invariants` if those are known
 function M.problems(status)
   -- The state of a node that is not ready may be out of date.
   local app_health = status.ready and status.app_health or {}
   local problems, zones = M.reported(app_health)
   if status.work_held then problems = without_held_work(problems) end
+  for _, name in ipairs(sorted_keys(status.invariants)) do
+    add_invariant(problems, name, status.invariants[name])
+  end
   add_failing_calls(problems, status)
   if status.ready then add_outdated_zones(problems, status, zones) end
   add_builds(problems, app_health)

@@ -4,20 +4,27 @@
 local errors = require "moonclave.node.monitor.errors"
 local failing = require "moonclave.node.monitor.failing".new()
 local health = require "moonclave.node.monitor.health"
+local invariants = require "moonclave.node.monitor.invariants".new()
 local prometheus = require "moonclave.node.monitor.prometheus"
 local timezones = require "moonclave.node.monitor.timezones"
 local traffic = require "moonclave.node.monitor.traffic"
 
 local M = {}
 
-function M.health(status, null)
+-- The results that a node which is not ready has of the invariants may be out of date.
+local function add_findings(status)
   status.failing_calls = failing:list(status.id)
+  status.invariants = status.ready and invariants:results() or {}
+end
+
+function M.health(status, null)
+  add_findings(status)
   local report = health.report(status, null)
   return report, report.state ~= "unavailable"
 end
 
 function M.metrics(status)
-  status.failing_calls = failing:list(status.id)
+  add_findings(status)
   return prometheus.text(status), true
 end
 
@@ -26,6 +33,11 @@ function M.sample_failing(sample) return failing:sample(sample) end
 
 ---Takes { from, calls }, the failing calls of another member.
 function M.receive_failing(message) failing:receive(message.from, message.calls) end
+
+-- These are for src/node/process/monitor/invariants.c.
+function M.set_invariants(statements) invariants:set_app(statements) end
+function M.step_invariants(sample) return invariants:step(sample), true end
+function M.receive_invariants(note) invariants:receive(note) end
 
 -- The two halves of a report that is gathered from all nodes (src/node/process/monitor/gather.c).
 function M.errors() return errors.part(), true end

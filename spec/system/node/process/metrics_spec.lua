@@ -311,6 +311,7 @@ describe("the health rules", function()
       local status = strict(json.decode(c:status(name)))
       -- The node adds these keys for the report, but never serves them.
       status.app_health, status.failing_calls = { time_ms = status.time_ms }, {}
+      status.invariants = {}
       assert.equal(3, #health.report(status, channel.null).servers)
     end
   end)

@@ -63,6 +63,12 @@ local SERIES = {
     CallsFail = "0+9x20",
     CallsUnavailable = "0+9x20",
   },
+  { 'app_invariant_rows{name="a"}', "0x9 stale", InvariantBroken = "0x9 1x10" },
+  {
+    'app_problems{code="invariant_broken",severity="critical"}',
+    "0x20",
+    InvariantBroken = "0x9 1x10",
+  },
   { "app_failing_calls" .. ROUTE, "_x15 5 stale", CallsFail = "9+9x20" },
   {
     'app_problems{code="call_failing",severity="warning"}',
@@ -120,7 +126,7 @@ describe("moonclave monitor", function()
       for alert in rules:gmatch "alert: Moonclave(%a+)" do
         tests[#tests + 1] = scene(alert)
       end
-      assert.equal(31, #tests)
+      assert.equal(32, #tests)
       promtool("test", { rule_files = { "rules.yml" }, tests = tests })
     end
   )
@@ -197,6 +203,7 @@ describe("moonclave monitor", function()
             local is_empty = name:find "_remaining_seconds$"
               or name:find "_notice_seconds$"
               or name:find "_failing_calls$"
+              or name:find "_invariant_rows$"
             local line = is_empty and "\n# TYPE " or "\n"
             if not served:find(line .. name .. "[ {]") then return false, name end
           end

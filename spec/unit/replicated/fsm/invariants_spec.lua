@@ -112,6 +112,8 @@ describe("fsm.invariants", function()
       run "SELECT n FROM t WHERE n > 6"
     )
     assert.same({ 5, true }, { #run "SELECT n FROM t".rows, run "SELECT n FROM t".has_more })
+    assert.same({ { n = 7 } }, run "SELECT n FROM t EXCEPT SELECT n - 1 FROM t".rows)
+    assert.is_nil(run "SELECT n % 2, count(*) FROM t GROUP BY 1 HAVING count(*) > 4 ORDER BY 2")
     assert.matches("malformed JSON", run "SELECT json('{' || n) FROM t".error.message)
   end)
 end)

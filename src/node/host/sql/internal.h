@@ -29,6 +29,7 @@ struct row_reads {
 
 struct sql {
     struct rows_file file;
+    uint64_t changed; /* for sql_take_changed */
     struct rows_unwritten unwritten;
     struct watch_history *watched; /* borrowed from the live queries; may be null */
     struct row_reads reads;

@@ -55,6 +55,8 @@ enum sql_versions sql_versions_after(const struct host *host, struct slice sql, 
 const char *sql_why_behind(const struct host *host);
 /* Has the rows up to `index` written without delay, because a reader waits for them. */
 void sql_want(struct host *host, raft_index index);
+/* Returns the sql_bit of each table that has changed since the previous call. */
+uint64_t sql_take_changed(struct host *host);
 /* Has the writer report to this history (node/tables/control/watch.h), which is borrowed until the
  * next call. Null ends the reports. */
 struct watch_history;

@@ -116,6 +116,14 @@ static void note_changed_tables(struct host *host, struct slice changes)
         unwritten_add(&host->sql->unwritten, host->replica.applied, changes, replaced);
     host->sql_changed |= changed;
     host->sql_unchecked |= changed;
+    host->sql->changed |= changed;
+}
+
+uint64_t sql_take_changed(struct host *host)
+{
+    const uint64_t changed = host->sql->changed;
+    host->sql->changed = 0;
+    return changed;
 }
 
 void sql_applied(struct host *host, const struct raft_entry *entry)

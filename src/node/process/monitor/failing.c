@@ -45,7 +45,7 @@ static void write_sample(struct node *node, struct buffer *out)
     buffer_deinit(&counters.rows);
 }
 
-static void send_to_members(struct node *node, struct slice note)
+void monitor_send_note(struct node *node, struct slice note)
 {
     const struct raft_configuration *configuration = node_raft_status(node).configuration;
     const struct wire_frame frame = {WIRE_STATE_NOTE, .state_note = {note}};
@@ -63,7 +63,7 @@ void failing_poll(struct node *node)
     struct buffer sample = {0}, note = {0};
     write_sample(node, &sample);
     if (monitor_vm_report(node->monitor_vm, "sample_failing", buffer_slice(&sample), &note))
-        send_to_members(node, buffer_slice(&note));
+        monitor_send_note(node, buffer_slice(&note));
     buffer_deinit(&sample);
     buffer_deinit(&note);
 }

@@ -7,6 +7,7 @@
  *   gather.c      reports that are gathered from all members, such as the recent errors
  *   recent_log.c  the newest lines of the log
  *   failing.c     the calls that keep failing, which the members tell each other
+ *   invariants.c  the checks of the app's invariants, whose results they also tell each other
  *   overview.c    the data of the dashboard: the last five minutes, and the leader's overview
  */
 #ifndef MOONCLAVE_NODE_PROCESS_MONITOR_MONITOR_H
@@ -45,6 +46,13 @@ void stats_put_call(struct mp_map *map, const char *kind, struct slice name,
 void failing_poll(struct node *node);
 /* Borrows another node's state note. Returns false if the note is not about failing calls. */
 bool failing_receive_note(struct node *node, const struct raft_id *from, struct slice note);
+/* Sends a state note to the other members, unless their connections are busy. */
+void monitor_send_note(struct node *node, struct slice note);
+
+/* Call the first when the app has been loaded. The others work like those of failing calls. */
+void invariants_load(struct node *node);
+void invariants_poll(struct node *node);
+bool invariants_receive_note(struct node *node, const struct raft_id *from, struct slice note);
 
 /* GET /v1/overview, the data of the dashboard. Free node->overview after the loop has closed its
  * timers. */

@@ -180,7 +180,8 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
         return true;
     case WIRE_CLOCK_REQUEST: host_receive_clock_request(host, &incoming->from); return true;
     case WIRE_STATE_NOTE:
-        if (failing_receive_note(incoming->node, &incoming->id, frame->state_note.note))
+        if (failing_receive_note(incoming->node, &incoming->id, frame->state_note.note) ||
+            invariants_receive_note(incoming->node, &incoming->id, frame->state_note.note))
             return true;
         host_receive_state_note(host, &incoming->from, frame->state_note.note);
         return true;

@@ -23,7 +23,7 @@ local UNITES_STAR = "it combines SELECT * with UNION ALL, and so can fail after 
 local ORDERS_BY_VALUE = "it sorts or groups by %s, which is the same value in every row, and does "
   .. "not name a column: write one query for each column, or choose the column with CASE"
 
-local MATCHES_BYTES = "sql.queries.%s: %s on the bytes column %s never matches in some builds of "
+local MATCHES_BYTES = "%s.%s: %s on the bytes column %s never matches in some builds of "
   .. "SQLite: write CAST(%s AS TEXT), or use instr()"
 
 local ENDS_LIST = collections.set { "limit", "having", "window", "select" }
@@ -78,6 +78,7 @@ end
 local function definition_of(program, name, statement)
   for _, value in ipairs(program.fsm.named[name]) do
     local is_query = tree.is_named(value.owner, "queries")
+      or tree.is_named(value.owner, "invariants")
       or program:constant(value) == statement
     if is_query then return value.place or value end
   end
@@ -128,18 +129,24 @@ end
 ---@param app check.app
 ---@param report check.report
 function M.check_patterns(app, report)
-  for _, name in ipairs(names.of(app.sql.queries)) do
-    local statement = app.sql.queries[name]
+  local function check(place, name, statement)
     local tokens = tokens_of(statement)
     local function word(i) return (tokens[i] and tokens[i].text or ""):lower() end
     local is_bytes = bytes_columns(tokens, app.sql.tables)
     for i = 2, #tokens do
       local column = word(word(i - 1) == "not" and i - 2 or i - 1)
       if (word(i) == "like" or word(i) == "glob") and is_bytes[column] then
-        local text = MATCHES_BYTES:format(name, word(i):upper(), column, column)
+        local text = MATCHES_BYTES:format(place, name, word(i):upper(), column, column)
         report(definition_of(app.program, name, statement), "select", text)
       end
     end
+  end
+
+  for _, name in ipairs(names.of(app.sql.queries)) do
+    check("sql.queries", name, app.sql.queries[name])
+  end
+  for _, name in ipairs(names.of(app.sql.invariants or {})) do
+    check("invariants", name, app.sql.invariants[name])
   end
 end
 
@@ -176,9 +183,8 @@ function M.check(machine, files)
   end
 
   for _, one in ipairs(invariants.mistakes(machine)) do
-    local line = line_of(files["fsm.lua"], one.name, one.sql)
-    findings[#findings + 1] =
-      { file = "fsm.lua", line = line, rule = "select", text = one.text }
+    local at = definition_of(programs.of(files), one.name, one.sql)
+    table.insert(findings, reporter.finding(at, "select", one.text))
   end
   return findings
 end
