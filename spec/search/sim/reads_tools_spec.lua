@@ -7,10 +7,10 @@ local APP = "spec/search/sim/reads"
 
 describe("an app that reads rows", function()
   it("passes the check for determinism, which restores snapshots", function()
-    local difference, failures =
-      replay.run(assert(apps.load(APP)), 300, 1, { note = function() end })
-    assert.is_nil(difference)
-    assert.same({}, failures)
+    local app = assert(apps.load(APP))
+    local run = replay.new(app):play(app:scenario(), 300)
+    assert.is_nil(run.divergence)
+    assert.same({}, run.failures)
   end)
 
   it("runs in the test kit through snapshots and restarts", function()

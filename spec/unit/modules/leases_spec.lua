@@ -397,7 +397,10 @@ it("sim.lua can give simulated leases the names that may_put allows", function()
   local function note(_, _, result)
     granted = granted or type(result) == "table" and result.ttl_ms
   end
-  assert.is_nil((replay.run(assert(apps.load(folder.path)), 100, 1, { note = note })))
+  local app = assert(apps.load(folder.path))
+  local run = replay.new(app)
+  run.results = { note = note }
+  assert.is_nil(run:play(app:scenario(), 100).divergence)
   assert.truthy(granted)
 end)
 

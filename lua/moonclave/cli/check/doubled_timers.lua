@@ -1,7 +1,6 @@
 -- Finds the deploys that add a repeating timer beside one that is still pending. A timer *repeats*
 -- if its runs keep leaving a timer for the same call, as with ctx.every, or with a command that
 -- calls ctx.after for itself. So an old timer may cancel itself when it sees a newer one.
-local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
 local programs = require "moonclave.kit.source.program"
@@ -10,7 +9,7 @@ local system_root = require "moonclave.cli.stored.system_root"
 
 local M = {}
 
-local RUNS_MIN, RUNS_MAX, RUNS_S = 3, 100, 1.0 -- for each timer that is followed
+local RUNS_MIN, RUNS_MAX, STEPS_MAX = 3, 100, 20000000 -- for each timer that is followed
 local FIRST = { index = 1, term = 1, time = 1700000000000, seed = 1 }
 local TEXT = "a deploy sets a repeating timer for `%s` beside the one that is pending, so the "
   .. "command would run twice as often. Keep the timer's id, and set it only once, as in "
@@ -33,16 +32,17 @@ end
 
 -- Returns true if a timer repeats. This runs it, and advances `entry`.
 local function repeats(machine, entry, timer)
-  local body, deadline = system_root.timer_body(machine, timer), channel.clock() + RUNS_S
+  local body, steps = system_root.timer_body(machine, timer), 0
   for runs = 1, RUNS_MAX do
     local last_id, successor = system_root.last_id(machine), nil
     entry.index, entry.time = entry.index + 1, math.max(entry.time, timer.time)
     machine:try_timer(entry, timer.key)
+    steps = steps + machine:worked()
     for _, later in ipairs(system_root.timers_since(machine, last_id, timer.id)) do
       if system_root.timer_body(machine, later) == body then successor = later end
     end
     if not successor then return false end
-    if runs >= RUNS_MIN and channel.clock() > deadline then break end
+    if runs >= RUNS_MIN and steps > STEPS_MAX then break end
     timer = successor
   end
   return true
@@ -107,13 +107,14 @@ function M.in_each_deploy(machine, bundle, last)
   return findings_of(doubled, bundle)
 end
 
----Does the same for a new cluster, so that the mistake is found before it has set a timer.
----@param app { bundle: string, config: table?, settings: table?, level: integer? }
----@return table[]
-function M.in_app(app)
+---A stage of sequence.lua, which does the same for a new cluster, so that the mistake is found
+---before it has set a timer.
+---@param app moonclave.cli.check.subject
+---@param findings moonclave.cli.check.finding[]
+function M.in_app(app, findings)
   local machine = fsm.new(app.settings, app.level)
-  if machine:load(app.bundle, app.config or {}, FIRST) ~= "ok" then return {} end
-  return M.in_each_deploy(machine, app.bundle, FIRST)
+  if machine:load(app.bundle, app.config or {}, FIRST) ~= "ok" then return end
+  collections.append(findings, M.in_each_deploy(machine, app.bundle, FIRST))
 end
 
 ---Returns a finding for each command that has a repeating timer, and gets another in this deploy.

@@ -3,37 +3,54 @@
 local collections = require "moonclave.base.collections"
 local programs = require "moonclave.kit.source.program"
 local source = require "moonclave.cli.check.source"
+local tallies = require "moonclave.kit.sim.tally"
 local tree = require "moonclave.kit.source.tree"
 
 local M = {}
 
--- ---- errors of the sandbox ----
-
--- The sandbox raises these errors as Lua strings, which an app or a module may catch, store and
--- raise again. No code would survive that, so they are recognized by their texts.
-local function rule_of(text)
-  if text:find " outside the state" then return "kept outside" end
-  local is_missing = text:find " not available in a state machine"
-    or text:find " was not loaded with the app"
-  return is_missing and "not there"
+---Adds a finding, unless its rule has one with the same identity, or else in the same line.
+---@param findings moonclave.cli.check.finding[]
+---@param finding moonclave.cli.check.finding
+function M.add(findings, finding)
+  local function key_of(one) return one.rule .. (one.identity or one.file .. one.line) end
+  for _, one in ipairs(findings) do
+    if key_of(one) == key_of(finding) then return end
+  end
+  table.insert(findings, finding)
 end
 
----Adds an error of the sandbox that no arguments excuse, once for each line. Returns false for any
----other error.
+---Adds an error of the sandbox, which no arguments excuse. Returns false for any other error.
+---
+---The sandbox raises these errors as Lua strings, which an app or a module may catch, store and
+---raise again. No code would survive that, so they are recognized by their texts.
 ---@param text string
 ---@param findings moonclave.cli.check.finding[]
 ---@return boolean
 function M.forbidden(text, findings)
-  local rule = rule_of(text)
-  if not rule then return false end
-  local finding = source.finding_of("fsm.lua", rule, text)
-  for _, one in ipairs(findings) do
-    if one.rule == finding.rule and one.file == finding.file and one.line == finding.line then
-      return true
-    end
+  local is_missing = text:find " not available in a state machine"
+    or text:find " was not loaded with the app"
+  local rule = text:find " outside the state" and "kept outside" or is_missing and "not there"
+  if rule then M.add(findings, source.finding_of("fsm.lua", rule, text)) end
+  return rule ~= nil
+end
+
+---Adds what is a mistake in any replay: a divergence, and the sandbox's errors in commands. Returns
+---the names of the commands that have raised other errors.
+---@param run moonclave.cli.check.replay
+---@param findings moonclave.cli.check.finding[]
+---@return string[]
+function M.check_run(run, findings)
+  local text = run.divergence
+  if text then
+    M.add(
+      findings,
+      { file = "fsm.lua", line = 0, rule = "diverges", text = text, identity = "" }
+    )
   end
-  findings[#findings + 1] = finding
-  return true
+  return collections.filter(
+    collections.keys(run.failures),
+    function(name) return not M.forbidden(run.failures[name], findings) end
+  )
 end
 
 -- ---- functions that never succeed ----
@@ -150,15 +167,15 @@ local function use_of_config(nodes)
   return reads, returns
 end
 
----Adds a finding for each command and query that has never succeeded, and that other data cannot
----help.
----@param never { what: string, tried: integer, raised: boolean, text: string }[]  from
----  tally.never_done
----@param files table<string, string>
----@param has_config boolean  whether the first state was made from the real app_config
+---Adds the findings of M.check_run, and one for each command and query that has never succeeded,
+---and that other data cannot help.
+---@param run moonclave.cli.check.replay
+---@param app moonclave.cli.check.subject
 ---@param findings moonclave.cli.check.finding[]
-function M.check(never, files, has_config, findings)
-  local program = programs.of(files)
+function M.check(run, app, findings)
+  M.check_run(run, findings)
+  local never, program, has_config =
+    tallies.never_done(run.tally), programs.of(app.files), app.config
   local nodes, definitions = program.fsm.nodes, program.handlers
   local reads_config, passes_config = use_of_config(nodes)
 

@@ -1,7 +1,6 @@
 -- Checks the app with which `moonclave start` would found a cluster, as `deploy --first` does.
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
-local doubled_timers = require "moonclave.cli.check.doubled_timers"
 local fsm = require "moonclave.fsmcore"
 local gate = require "moonclave.cli.check.gate"
 local process = require "moonclave.process"
@@ -9,7 +8,8 @@ local source = require "moonclave.cli.check.source"
 
 local M = {}
 
-local API_S = 5 -- how long api.lua may take to load
+-- api.lua has no steps, and may block. A worker gives it the same time to load (api_stall_ms).
+local API_S = 5
 local ENOENT = 2
 -- These give no wrong result in a new cluster. Its level rejects the range, and only a deploy would
 -- set the timer a second time.
@@ -50,7 +50,7 @@ end
 
 local function texts_of_findings(app)
   local texts = { objections = {}, warnings = {} }
-  for _, one in ipairs(collections.append(gate.find(app), doubled_timers.in_app(app))) do
+  for _, one in ipairs((gate.find(app))) do
     if WARNINGS[one.rule] then
       table.insert(texts.warnings, gate.text_of(one))
     elseif gate.stops(one) then

@@ -2,6 +2,7 @@
 -- node's own code, so the two cannot disagree.
 local app = require "moonclave.node.monitor.app"
 local finding_of = require "moonclave.cli.check.source".finding_of
+local forbidden = require "moonclave.cli.check.failing".forbidden
 local names = require "moonclave.base.names"
 
 local M = {}
@@ -25,11 +26,11 @@ function M.run(failures, machine, time_ms, is_made_up)
   end
 end
 
----Adds a finding for each of the `failures`, unless `is_reported(text, findings)` returns true.
-function M.report(failures, findings, is_reported)
+---Adds a finding for each of the `failures`.
+function M.report(failures, findings)
   for _, name in ipairs(names.of(failures)) do
     local failure = failures[name]
-    if not is_reported(failure.text, findings) then
+    if not forbidden(failure.text, findings) then
       local finding = finding_of("fsm.lua", "health", failure.text)
       finding.note = failure.note
       finding.text = ("%s fails: %s%s"):format(

@@ -2,12 +2,16 @@
 -- same, and a map with integer keys may happen to have the keys 1..n. Also finds objects that
 -- always have those keys, and were therefore probably meant as lists.
 local collections = require "moonclave.base.collections"
-local names = require "moonclave.base.names"
 
 local M = {}
 
 -- A table with more string keys is a map of data, and all its values share one path.
 local FIELDS_MAX = 16
+local UNSTABLE = "%s is a JSON array in one call and an object in another: make it with "
+  .. "moonclave.object {} or moonclave.array {}"
+local NUMBERED = '%s reaches clients as a JSON object with the keys "1", "2" and so on. If it is a '
+  .. "list, create it with moonclave.array {} instead of {}. If it is a map, declare the result "
+  .. "with types.map"
 
 ---Creates a record of the results that commands and queries have given.
 ---@param declare? table  the app's declarations, from machine:names()
@@ -72,16 +76,26 @@ function M:note(name, result)
   if type(result) == "table" then visit(self, name, "result", result, form) end
 end
 
----Returns, for each command or query, the first path whose type is not declared, and that was an
----object with the keys 1..n whenever it was not empty.
----@return table<string, string>
-function M:numbered_objects()
-  local paths = {}
-  for _, place in ipairs(names.of(self.seen)) do
+---Returns the findings, which are only notes, because an app may return whatever its clients have
+---stored. For each command or query, they name the first path whose type has changed, and the first
+---undeclared one that was an object with the keys 1..n whenever it was not empty.
+---@return moonclave.cli.check.finding[]
+function M:notes()
+  local numbered, notes = {}, {}
+  for _, place in ipairs(collections.keys(self.seen)) do
     local name, path = place:match "^(.-) (result.*)$"
-    if self.seen[place].numbered then paths[name] = paths[name] or path end
+    if self.seen[place].numbered then numbered[name] = numbered[name] or path end
   end
-  return paths
+
+  for i, paths in ipairs { self.unstable, numbered } do
+    for _, name in ipairs(collections.keys(paths)) do
+      local note = { file = "fsm.lua", line = 0, rule = "json type", note = true }
+      note.subject, note.cause = name .. ": " .. paths[name], i == 1 and UNSTABLE or NUMBERED
+      note.text = note.cause:format(note.subject)
+      table.insert(notes, note)
+    end
+  end
+  return notes
 end
 
 return M

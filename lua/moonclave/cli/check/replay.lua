@@ -1,19 +1,35 @@
 -- Checks determinism by applying one log to three machines. The first only applies commands, the
 -- second also answers queries, and the third is restored from its snapshot every few entries. All
 -- three must give the same replies and the same state, or the nodes of a cluster would differ too.
+--
+-- A replay counts its work in steps, and never reads a clock, so it ends alike on every computer.
 local callers = require "moonclave.kit.sim.callers"
+local collections = require "moonclave.base.collections"
 local fields = require "moonclave.kit.sim.fields"
 local fsm = require "moonclave.fsmcore"
+local health = require "moonclave.cli.check.health"
+local json_types = require "moonclave.cli.check.json_types"
 local lookups = require "moonclave.cli.rows.lookups"
 local randoms = require "moonclave.kit.sim.random"
 local tallies = require "moonclave.kit.sim.tally"
 local values = require "moonclave.kit.linearizable.values"
 
+---@class moonclave.cli.check.replay
+---@field entries integer  how many were played
+---@field steps integer  the work so far
+---@field tally table<string, moonclave.sim.tried>
+---@field failures table<string, string>  the errors that commands have raised, by their names
+---@field divergence? string  the first difference between the machines
+---@field results? moonclave.cli.check.json_types  gets every result
+---@field unhealthy? table  the failures of the health functions, as in health.lua
+---@field [string] any
 local M = {}
+M.__index = M
 
 -- The number of clients that take turns, unless sim.lua sets it.
 local CLIENTS = 3
--- The number of entries between two restores is random within this range.
+-- The number of entries between two restores is random within this range. Later they become rarer,
+-- because each one loads the app, and copies a state that keeps growing.
 local RESTORE_EVERY_MIN, RESTORE_EVERY_MAX = 3, 20
 -- The clock occasionally advances by a day, so that distant timers also run.
 local PAUSE_EVERY, PAUSE_MS = 100, 86400000
@@ -21,10 +37,14 @@ local PAUSE_EVERY, PAUSE_MS = 100, 86400000
 local PROBE_MS, PROBE_TIMERS = 120000, 12
 -- A request is left out once this many similar calls have used up all their steps.
 local OVERRUNS_MAX = 5
+-- A made-up query gets only this many steps if its arguments have a time, which may be the bound of
+-- a loop, or if it has already shown that it can succeed.
+local QUERY_STEPS = 1000000
+-- A call counts with steps within this range. The minimum stands for the work around it, and the
+-- maximum keeps one endless loop from ending the whole replay.
+local CALL_STEPS_MIN, CALL_STEPS_MAX = 250, 2000000
 local DRAWS_MAX = 50
 local INIT = { index = 1, term = 1, time = 1700000000000, seed = 1 }
-
-M.START_MS = INIT.time
 
 -- Returns a machine that has loaded the app and created its first state.
 local function loaded(app)
@@ -72,7 +92,7 @@ local function catches_up(copy, last)
 end
 
 local function apply(machine, entry, command)
-  local timers = machine:advance(entry)
+  local timers, steps = machine:advance(entry)
   if not timers then return { code = "timeout" } end
   local code, reply, bytes = machine:apply(
     entry,
@@ -81,7 +101,8 @@ local function apply(machine, entry, command)
     command.user,
     callers.encode(command.caller)
   )
-  return { code = code, reply = reply, bytes = bytes, hash = machine:hash(), timers = timers }
+  return { code = code, reply = reply, bytes = bytes, hash = machine:hash(), timers = timers },
+    steps
 end
 
 local function say(value) return values.show(value, 100) end
@@ -102,182 +123,208 @@ local function difference(a, b)
   return nil
 end
 
-local function found(index, command, what, where)
-  return ("entry %d, %s %s: %s%s"):format(
-    index,
-    command.name,
-    say(command.arguments) .. values.sender(command),
-    what,
-    where
-  )
+-- Applies an entry to the other machines. Returns a text if an outcome differs from `first`.
+local function compare(self, first, entry, command)
+  local why = difference(first, (apply(self.asked, entry, command)))
+  local where = "answers queries: a query changes something"
+  if not why then
+    -- A snapshot has no rows. So they come from the read record, as on a node that has restarted.
+    self.moved:follow_rows(
+      function(lookup) return lookups.with_record(lookup, self.plain:reads(entry.index)) end,
+      entry.index - 1
+    )
+    why = difference(first, (apply(self.moved, entry, command)))
+    where = "was restored from a snapshot: something is kept"
+  end
+  return why
+    and ("entry %d, %s %s: %s on a node that %s outside the state"):format(
+      entry.index,
+      command.name,
+      say(command.arguments) .. values.sender(command),
+      why,
+      where
+    )
 end
 
 local function note(tally, kind, name, code, reply)
-  local err = code ~= "ok"
-      and {
-        code = code,
-        message = type(reply) == "table" and reply.message or tostring(reply),
-        rejected = code == "rejected" or nil,
-        status = type(reply) == "table" and reply.status or nil,
-      }
-    or nil
-  if code == "rejected" and type(reply) == "table" then err.code = reply.code or code end
-  tallies.note(tally, kind, name, err)
+  local err = type(reply) == "table" and reply or { message = tostring(reply) }
+  tallies.note(tally, kind, name, code ~= "ok" and {
+    code = code == "rejected" and err.code or code,
+    message = err.message,
+    rejected = code == "rejected" or nil,
+    status = err.status,
+  } or nil)
 end
 
----Returns the finding for a difference that M.run has found.
-function M.finding(text)
-  return { file = "fsm.lua", line = 0, rule = "diverges", text = text, identity = "" }
+-- ---- calls ----
+
+-- Returns a random call of one of the requests in `list`, and that request. Returns as well the
+-- names of the made-up arguments that are times, and avoids those that have used up all steps.
+local function draw(self, list)
+  local request, random = self.random:weighted(list), self.random
+  local arguments, caller, times
+  for _ = 1, DRAWS_MAX do
+    local drawn = { request.draw(random) }
+    arguments, caller = drawn[1], drawn[3]
+    times = request.is_guessed and fields.times_in(arguments) or ""
+    if times == "" or not request.overruns[times] then break end
+  end
+  local client = (self.entries + 1) % (self.scenario.settings.clients or CLIENTS) + 1
+  local call =
+    { client = client, kind = request.kind, name = request.name, arguments = arguments }
+  return callers.choose(self.scenario, random, call, caller), request, times
 end
 
----Applies `entries` random commands. Returns the first difference or nil, the errors that commands
----raised by name (rejections are not errors), and a moonclave.sim.tally of their outcomes.
----@param app moonclave.sim.app  may also have the machines' `settings` and `level`, and limits on
----  the processor time: `name_s` for each command and query, and `total_s`. With `is_alone`, one
----  machine gets all calls, and nothing is compared.
----@param entries integer
----@param seed integer
----@param results? moonclave.cli.check.json_types  gets every result
----@param inspect? fun(machine: userdata, time_ms: integer)  is called after each entry
----@return string? divergence
----@return table<string, string> failures
----@return table<string, moonclave.sim.tried> tally
-function M.run(app, entries, seed, results, inspect)
-  local list, failures, tally = { command = {}, query = {} }, {}, {}
-  local scenario = app:scenario()
+-- Counts the latest call of a machine, which `count` machines have made. Returns its steps.
+local function charge(self, machine, count)
+  local steps = math.min(CALL_STEPS_MIN + machine:worked(), CALL_STEPS_MAX)
+  self.steps = self.steps + count * steps
+  return steps
+end
+
+-- Makes a random call with run(self, call, request, times), which returns its steps, its code and
+-- its reply. Removes a request from `list` once it has become too expensive.
+local function call_one(self, list, run)
+  local call, request, times = draw(self, list)
+  local steps, code, reply = run(self, call, request, times)
+  local overruns = request.overruns
+  if code == "timeout" or code == "command_failed" and reply.message:find "_steps_max%)" then
+    overruns[times] = (overruns[times] or 0) + 1
+  end
+  request.steps_left = request.steps_left - steps
+  if request.steps_left <= 0 or overruns[times] == OVERRUNS_MAX then
+    for i, one in ipairs(list) do
+      if one == request then table.remove(list, i) end
+    end
+  end
+
+  note(self.tally, call.kind, call.name, code, reply)
+  -- A machine does not run a SELECT. It only checks the call, and returns the arguments.
+  if code == "ok" and call.kind == "query" and self.selects[call.name] then return end
+  if code == "ok" and self.results then self.results:note(call.name, reply) end
+  call[code == "ok" and "result" or "error"] = reply
+  if self.scenario.answered then self.scenario.answered(call) end
+end
+
+local function ask(self, query, request, times)
+  local asked, tried = self.asked, self.tally["query " .. query.name]
+  asked:limit(
+    request.is_guessed and (times ~= "" or tried and tried.done > 0) and QUERY_STEPS or 0
+  )
+  local code, reply =
+    asked:query(query.name, query.arguments, query.user, callers.encode(query.caller))
+  asked:limit(0)
+  return charge(self, asked, 1), code, reply
+end
+
+local function execute(self, command)
+  local index, random = self.last.index + 1, self.random
+  local time = INIT.time + index * 7 + random(5) + self.paused_ms
+  self.last = { index = index, term = 1 + index // 500, time = time, seed = random(1 << 40) }
+
+  local first, steps = apply(self.plain, self.last, command)
+  if type(first.reply) == "table" and first.reply.traceback then
+    self.failures[command.name] = first.reply.message
+  end
+  for _, timer in ipairs(first.timers) do
+    if timer.code ~= "ok" and timer.code ~= "rejected" then
+      self.failures[timer.command] = timer.reply.message
+    end
+    note(self.tally, "command", timer.command, timer.code, timer.reply)
+  end
+
+  -- Three machines count even if there is only one, so that the same calls are made.
+  self.steps = self.steps + 3 * steps
+  if not self.app.is_alone then self.divergence = compare(self, first, self.last, command) end
+  return charge(self, self.plain, 3), first.code, first.reply
+end
+
+-- Runs the health functions, lets time pass, and restores the third machine.
+local function after_command(self)
+  local app, entry = self.app, self.last
+  if self.unhealthy then
+    health.run(self.unhealthy, self.asked, entry.time, not app.scenario_path)
+    charge(self, self.asked, 1)
+  end
+
+  if entry.index == self.pause_at then
+    local copy <close> = restored(app, self.moved, entry)
+    local is_slow = catches_up(copy, entry) -- So is this probe, which then becomes rarer.
+    self.pause_at = entry.index + (is_slow and 3 * entry.index or PAUSE_EVERY)
+    self.paused_ms = self.paused_ms + (is_slow and 0 or PAUSE_MS)
+  end
+  if entry.index >= self.restore_at then
+    if not app.is_alone then
+      local previous <close> = self.moved
+      self.moved = restored(app, previous, entry)
+    end
+    local every_max = math.max(RESTORE_EVERY_MAX, entry.index)
+    self.restore_at = entry.index + self.random(RESTORE_EVERY_MIN, every_max)
+    self.steps = self.steps + self.plain:state_bytes()
+  end
+end
+
+---Raises an error if the first state cannot be created.
+---@param app moonclave.cli.check.subject  With `is_alone`, one machine gets all calls, and nothing
+---  is compared.
+---@param is_watched? boolean  whether the replay gets `results` and `unhealthy`
+---@return moonclave.cli.check.replay
+function M.new(app, is_watched)
   local plain = loaded(app)
-  local asked, moved =
-    app.is_alone and plain or loaded(app), app.is_alone and plain or loaded(app)
-  local selects = (asked:sql() or {}).queries or {}
-
-  local function answered(operation, code, reply)
-    note(tally, operation.kind, operation.name, code, reply)
-    -- A machine does not run a SELECT. It only checks the call, and returns the arguments.
-    if code == "ok" and operation.kind == "query" and selects[operation.name] then return end
-    if code == "ok" and results then results:note(operation.name, reply) end
-    operation[code == "ok" and "result" or "error"] = reply
-    if scenario.answered then scenario.answered(operation) end
+  local self = setmetatable({
+    app = app,
+    plain = plain,
+    asked = app.is_alone and plain or loaded(app),
+    moved = app.is_alone and plain or loaded(app),
+    selects = (plain:sql() or {}).queries or {},
+    random = randoms.new(app.seed or 1),
+    last = INIT,
+    entries = 0,
+    steps = 0,
+    paused_ms = 0,
+    pause_at = PAUSE_EVERY,
+    restore_at = RESTORE_EVERY_MIN,
+    tally = {},
+    failures = {},
+  }, M)
+  if is_watched then
+    self.results, self.unhealthy = json_types.new(plain:names().declare), {}
+    health.run(self.unhealthy, self.asked, INIT.time, false)
   end
+  return self
+end
 
+---Plays random commands, each followed by up to two queries, until the replay has `entries` in all
+---or the machines differ. Raises an error if a snapshot cannot be restored.
+---@param scenario table  as from app:scenario() in kit/sim/app.lua. A request in its `list` may
+---  have `steps_left`, after which it is no longer called.
+---@param entries integer
+---@param is_enough? fun(): boolean?  ends the calls earlier
+---@return moonclave.cli.check.replay self
+function M:play(scenario, entries, is_enough)
+  local commands, queries = {}, {}
   for _, one in ipairs(scenario.list) do
-    table.insert(list[one.kind], one)
+    local request = collections.merge({ steps_left = math.huge, overruns = {} }, one)
+    table.insert(one.kind == "command" and commands or queries, request)
   end
 
-  local random, drawn, drawn_at, spent_s = randoms.new(seed), nil, nil, {}
-  local overruns, drawn_times = {}, nil -- counts by request, and by the result of fields.times_in
-  local function draw(kind, index)
-    local chosen = random:weighted(list[kind])
-    drawn, drawn_at, overruns[chosen] = chosen, os.clock(), overruns[chosen] or {}
-    local arguments, caller
-    -- A made-up integer is sometimes a time, which is no use where it is the bound of a loop.
-    for _ = 1, DRAWS_MAX do
-      local values_drawn = { chosen.draw(random) }
-      arguments, caller = values_drawn[1], values_drawn[3]
-      drawn_times = chosen.is_guessed and fields.times_in(arguments) or ""
-      if drawn_times == "" or not overruns[chosen][drawn_times] then break end
+  self.scenario = scenario
+  while self.entries < entries and (commands[1] or queries[1]) and not self.divergence do
+    if is_enough and is_enough() then break end
+    local has_command = commands[1]
+    self.entries = self.entries + 1
+    if has_command then call_one(self, commands, execute) end
+    for _ = 1, math.min(#queries, 2) do
+      call_one(self, queries, ask)
     end
-    return callers.choose(scenario, random, {
-      client = index % (scenario.settings.clients or CLIENTS) + 1,
-      kind = kind,
-      name = chosen.name,
-      arguments = arguments,
-    }, caller)
+    if has_command and not self.divergence then after_command(self) end
   end
 
-  -- Charges the time since the last draw to its request, which is left out once it is too slow.
-  local function charge(operation)
-    local counts, err = overruns[drawn], operation.error
-    if type(err) == "table" and tostring(err.message):find "_steps_max%)" then
-      counts[drawn_times] = (counts[drawn_times] or 0) + 1
-    end
-    spent_s[drawn] = (spent_s[drawn] or 0) + os.clock() - drawn_at
-    local is_slow = spent_s[drawn] > (app.name_s or math.huge)
-      or counts[drawn_times] == OVERRUNS_MAX
-    for i, one in ipairs(is_slow and list[drawn.kind] or {}) do
-      if one == drawn then table.remove(list[drawn.kind], i) end
-    end
+  local state = self.plain:encode()
+  if state ~= self.asked:encode() or state ~= self.moved:encode() then
+    self.divergence = self.divergence or "after all entries the states differ"
   end
-
-  local function ask(index)
-    for _ = 1, math.min(#list.query, 2) do
-      local query = draw("query", index)
-      answered(
-        query,
-        asked:query(query.name, query.arguments, query.user, callers.encode(query.caller))
-      )
-      charge(query)
-    end
-  end
-
-  -- Applies an entry to the other machines. Returns a text if an outcome differs from `first`.
-  local function compare(first, entry, command)
-    local index, why = entry.index, difference(first, apply(asked, entry, command))
-    if why then
-      local where =
-        " on a node that answers queries: a query changes something outside the state"
-      return found(index, command, why, where)
-    end
-
-    -- A snapshot has no rows. So they come from the read record, as on a node that has restarted.
-    moved:follow_rows(
-      function(lookup) return lookups.with_record(lookup, plain:reads(index)) end,
-      index - 1
-    )
-    why = difference(first, apply(moved, entry, command))
-    local where =
-      " on a node that was restored from a snapshot: something is kept outside the state"
-    return why and found(index, command, why, where)
-  end
-
-  local restore_at, paused_ms, last = RESTORE_EVERY_MIN, 0, 1
-  local deadline = os.clock() + (app.total_s or math.huge)
-  for index = 2, entries + 1 do
-    if not list.command[1] or os.clock() > deadline then break end
-    last = index
-    local command = draw("command", index)
-    local time, entry_seed = INIT.time + index * 7 + random(5) + paused_ms, random(1 << 40)
-    local entry = { index = index, term = 1 + index // 500, time = time, seed = entry_seed }
-
-    local first = apply(plain, entry, command)
-    answered(command, first.code, first.reply)
-    charge(command)
-    if type(first.reply) == "table" and first.reply.traceback then
-      failures[command.name] = first.reply.message
-    end
-    for _, timer in ipairs(first.timers) do
-      if timer.code ~= "ok" and timer.code ~= "rejected" then
-        failures[timer.command] = timer.reply.message
-      end
-      note(tally, "command", timer.command, timer.code, timer.reply)
-    end
-
-    local divergence = not app.is_alone and compare(first, entry, command)
-    if divergence then return divergence, failures, tally end
-
-    ask(index)
-    if inspect then inspect(asked, time) end
-
-    if (index + 1) % PAUSE_EVERY == 0 then
-      local copy <close> = restored(app, moved, entry)
-      if not catches_up(copy, entry) then paused_ms = paused_ms + PAUSE_MS end
-    end
-    if index >= restore_at then
-      if not app.is_alone then
-        local previous <close> = moved
-        moved = restored(app, previous, entry)
-      end
-      restore_at = index + random(RESTORE_EVERY_MIN, RESTORE_EVERY_MAX)
-    end
-  end
-
-  for index = last + 1, os.clock() <= deadline and entries + 1 or 0 do
-    ask(index) -- The app has no command that can be called.
-  end
-
-  if plain:encode() ~= asked:encode() or plain:encode() ~= moved:encode() then
-    return "after all entries the states differ", failures, tally
-  end
-  return nil, failures, tally
+  return self
 end
 
 return M

@@ -5,7 +5,6 @@ local config = require "moonclave.cli.shell.config"
 local fsm = require "moonclave.fsmcore"
 local names = require "moonclave.base.names"
 local program = require "moonclave.program"
-local warnings = require "moonclave.cli.check.warnings"
 
 local M = {}
 
@@ -62,21 +61,18 @@ end
 ---still be right, because its handler need not put the body into a command.
 ---@param api table  the report of worker/load.lua
 ---@param options table  as for M.problem
-function M.check_bodies(api, files, options, findings)
-  local text = "%s:%d: %s allows a body of %d bytes, but %s of more than %d bytes gets status 413: "
-    .. "%s, or raise %s in the nodes' --config [body]"
+function M.check_bodies(api, options, findings)
+  local text = "%s allows a body of %d bytes, but %s of more than %d bytes gets status 413: "
+    .. "%s, or raise %s in the nodes' --config"
   for _, pattern in ipairs(names.of(api.limits or {})) do
     local allowed, file, line =
       api.limits[pattern].body_bytes, table.unpack(api.routes[pattern])
     for _, limit in ipairs(allowed and BODY_LIMITS or {}) do
       local name, what, advice = table.unpack(limit)
       local max = setting_of(options, name)
-      local warning = text:format(file, line, pattern, allowed, what, max, advice, name)
-      local note = allowed > max and warnings.finding(warning, files)
-      if note then
-        note.note = true
-        table.insert(findings, note)
-      end
+      local note = { file = file, line = line, rule = "body", note = true }
+      note.text = text:format(pattern, allowed, what, max, advice, name)
+      if allowed > max then table.insert(findings, note) end
     end
   end
 end

@@ -1,24 +1,22 @@
 -- Turns the warnings of a running state machine (src/replicated/vm/sandbox/warnings.h) into
 -- findings.
 local finding_of = require "moonclave.cli.check.source".finding_of
-local reporter = require "moonclave.cli.check.reporter"
 
 local M = {}
 
----Returns the finding for a warning, or nil if a comment in the app suppresses it.
 ---@param warning string  "FILE:LINE: text [rule]"
----@param files table<string, string>  the app's files by path
----@return table?
-function M.finding(warning, files)
+---@return moonclave.cli.check.finding
+function M.finding(warning)
   local text, rule = warning:match "^(.*) %[(%l+)%]$"
-  return reporter.without_ignored({ finding_of("fsm.lua", rule, text or warning) }, files)[1]
+  return finding_of("fsm.lua", rule, text or warning)
 end
 
----Adds a finding for each distinct warning.
+---Adds a finding for each new warning, and returns those findings.
 ---@param lines string  from fsm.warnings
----@param files table<string, string>
----@param findings table[]
-function M.report(lines, files, findings)
+---@param findings moonclave.cli.check.finding[]
+---@return moonclave.cli.check.finding[]
+function M.report(lines, findings)
+  local count = #findings
   local seen, in_source = {}, {}
   for _, one in ipairs(findings) do
     if one.unknown then in_source[one.file .. one.unknown] = true end
@@ -29,9 +27,10 @@ function M.report(lines, files, findings)
     -- rules/arguments.lua may have found a surplus argument too, in another line of the same call.
     local file, argument = warning:match "^(.-):%d+: (argument %d+ of %S+)"
     local is_known = seen[warning] or argument and in_source[file .. argument]
-    if not is_known then findings[#findings + 1] = M.finding(warning, files) end
+    if not is_known then findings[#findings + 1] = M.finding(warning) end
     seen[warning] = true
   end
+  return table.move(findings, count + 1, #findings, 1, {})
 end
 
 return M

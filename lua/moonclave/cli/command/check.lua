@@ -54,7 +54,7 @@ finding with its file, its line and advice. These are the kinds of findings:
 To test that the app is deterministic, the check generates commands as `moonclave sim` does, and
 applies them to three copies of the state machine. The first copy only applies the commands, the
 second also runs queries, and the third is restored from its snapshot every few entries. All three
-must agree. The functions of policy.lua are called on made-up members, to find misspelled fields and
+must agree. Without --entries, a limit on their steps may end the commands early. The functions of policy.lua are called on made-up members, to find misspelled fields and
 invalid results.
 
 Most findings also stop a deploy. The exceptions are `call`, `health`, `status`, `sim.lua`, `raises`
@@ -73,11 +73,10 @@ as one, with a count, and --json lists each of them.
     config.APP_FLAG,
     {
       "entries",
-      "how many commands to replay (2000; 0: none)",
+      "how many commands to replay (up to 2000, fewer if they are slow; 0: none)",
       value = "N",
       min = 0,
       max = 10000000,
-      default = 2000,
     },
     {
       "seed",

@@ -4,6 +4,7 @@ local format = require "moonclave.base.format"
 local fsm = require "moonclave.fsmcore"
 local listing = require "moonclave.cli.listing"
 local tty = require "moonclave.tty"
+local reporter = require "moonclave.cli.check.reporter"
 local warnings = require "moonclave.cli.check.warnings"
 
 local show = {}
@@ -118,7 +119,11 @@ function show:log(node, line, bundle, now, replays)
   if label == "log" then return self:say(label, (text:gsub(REQUEST_ID, ""))) end
 
   -- A comment in the app can suppress a warning.
-  if component == "check" and bundle and not warnings.finding(text, fsm.files(bundle)) then
+  if
+    component == "check"
+    and bundle
+    and not reporter.without_ignored({ warnings.finding(text) }, (fsm.files(bundle)))[1]
+  then
     return
   end
 

@@ -1076,6 +1076,22 @@ describe("moonclave check", function()
     expect.exit(1, check(app, "--entries 20"))
   end)
 
+  it("makes up one series of calls, and ends it early only without --entries", function()
+    local app = { ["fsm.lua"] = machine "for _ = 1, 5e3 do end" }
+    assert.matches("; 400 entries applied", expect.exit(0, check(app, ""))[1])
+    assert.matches("; 450 entries applied", expect.exit(0, check(app, "--entries 450"))[1])
+    app["fsm.lua"] = machine "error { code = 'no' }"
+    assert.matches("rejected, 30 of 30", expect.exit(0, check(app, "--entries 30"))[1])
+  end)
+
+  it("does not end early while a command of sim.lua has yet to succeed", function()
+    local app = {
+      ["fsm.lua"] = machine "for _ = 1, 1e4 do end if ctx.index <= 300 then error { code = 'no' } end",
+      ["sim.lua"] = "return { commands = { run = function() return {} end } }",
+    }
+    assert.matches("0 findings; 300 entries applied", expect.exit(0, check(app, ""))[1])
+  end)
+
   it("names sim.lua once in a finding about it", function()
     local app =
       { ["fsm.lua"] = machine "", ["sim.lua"] = "return { commands = { gone = print } }" }

@@ -1,6 +1,5 @@
 -- Which apps the findings about shared tables, holes and failing functions stop, and which not.
 local bounded = require "moonclave.cli.check.bounded"
-local doubled_timers = require "moonclave.cli.check.doubled_timers"
 local fields = require "moonclave.kit.sim.fields"
 local fsm = require "moonclave.fsmcore"
 local gate = require "moonclave.cli.check.gate"
@@ -252,21 +251,23 @@ end)
 it("a timer that each deploy would set again is found in the first app too", function()
   local code =
     "function commands.tick() end function fsm.on_deploy(_, ctx) ctx.every(1000, 'tick') end"
-  local found = doubled_timers.in_app { bundle = fsm.bundle { ["fsm.lua"] = APP:format(code) } }
-  assert.matches("tick", found[1].text)
+  assert.matches("`tick`.*%[timer%]$", objections(code)[1])
 end)
 
-it("the replay leaves out a command or query that has used up its time", function()
-  local code = "function commands.c() end function queries.q() end"
-  local app = { bundle = fsm.bundle { ["fsm.lua"] = APP:format(code) }, name_s = -1 }
-  local function request(kind, name)
-    return { kind = kind, name = name, weight = 1, draw = function() return {} end }
+it("the made-up calls are the same however slow the computer is", function()
+  local code = "function commands.c() end function commands.slow() for _ = 1, 6e5 do end end"
+  local play, clock, hours = spy.on(replay, "play"), os.clock, 0
+  function os.clock() -- luacheck: ignore
+    hours = hours + 1
+    return hours * 3600
   end
-  function app.scenario()
-    return { settings = {}, list = { request("command", "c"), request("query", "q") } }
-  end
-  local _, _, tally = replay.run(app, 100, 1)
-  assert.same({ 1, 1 }, { tally["command c"].tried, tally["query q"].tried })
+  finally(function()
+    play:revert()
+    os.clock = clock -- luacheck: ignore
+  end)
+  assert.same({}, objections(code))
+  local tally = play.calls[1].refs[1].tally
+  assert.same({ 196, 4 }, { tally["command c"].tried, tally["command slow"].tried })
 end)
 
 it("the replay soon stops sending arguments that use up all steps", function()
@@ -286,9 +287,23 @@ it("the replay soon stops sending arguments that use up all steps", function()
       answered = function(one) overruns = overruns + ((one.arguments.n or 0) > 10 and 1 or 0) end,
     }
   end
-  local _, _, tally = replay.run(app, 300, 1)
+  local tally = replay.new(app):play(app.scenario(), 300).tally
   assert.same({ 2, 300, 5 }, { overruns, tally["command c"].tried, tally["query q"].tried })
   assert.is_true(tally["command c"].done > 0)
+end)
+
+it("the replay takes few steps for a query that loops up to a made-up time", function()
+  local code = "function queries.q(_, a) for _ = a.from, a.to do end end"
+  local draw = fields.generator(
+    nil,
+    { arguments = { from = { type = "integer" }, to = { type = "integer" } } }
+  )
+  local query = { kind = "query", name = "q", weight = 1, draw = draw, is_guessed = true }
+  local run, longest = replay.new { bundle = fsm.bundle { ["fsm.lua"] = APP:format(code) } }, 0
+  local function answered() longest = math.max(longest, run.asked:worked()) end
+  run:play({ settings = {}, list = { query }, answered = answered }, 200)
+  assert.equal(1, longest // 1000000)
+  assert.is_true(run.tally["query q"].done >= 197)
 end)
 
 describe("the running version", function()
@@ -298,12 +313,13 @@ describe("the running version", function()
 
   -- Checks an edit of this code. Returns "three" or "one" for the machines of each series of calls.
   local function machines_for_edit(code, divergence)
-    local series, run = {}, replay.run
-    function replay.run(job, ...)
-      table.insert(series, job.is_alone and "one" or "three")
-      return divergence, select(2, run(job, ...))
+    local series, play = {}, replay.play
+    function replay.play(run, ...)
+      table.insert(series, run.asked == run.plain and "one" or "three")
+      play(run, ...).divergence = divergence
+      return run
     end
-    finally(function() replay.run = run end)
+    finally(function() replay.play = play end)
     assert.same({}, gate.objections(app(code .. "\nfunction commands.added() end"), app(code)))
     assert.is_string(gate.objections(app(code))[1])
     return { table.unpack(series, 1, #series - 1) }
@@ -336,14 +352,14 @@ function commands.theme(s, a) s.a[a.id] = { theme = a.theme } end]]
   end)
 
   it("gets three times as many calls only if the first series excuses too little", function()
-    local run, broken = spy.on(replay, "run"), "function queries.q(s) return s.typo.x end"
+    local run, broken = spy.on(replay, "play"), "function queries.q(s) return s.typo.x end"
     finally(function() run:revert() end)
     local function entries(old)
       run:clear()
       gate.objections(app(broken), app(old))
       local list = {}
       for i, call in ipairs(run.calls) do
-        list[i] = call.refs[2]
+        list[i] = call.refs[3]
       end
       return list
     end
@@ -380,8 +396,7 @@ it("the replay frees each machine that it has replaced by a restored one", funct
   finally(function() fsm.new = new end)
   local app = { bundle = fsm.bundle { ["fsm.lua"] = APP:format "function commands.c() end" } }
   local command = { kind = "command", name = "c", weight = 1, draw = function() return {} end }
-  function app.scenario() return { settings = {}, list = { command } } end
-  assert.is_nil((replay.run(app, 120, 1)))
+  assert.is_nil(replay.new(app):play({ settings = {}, list = { command } }, 120).divergence)
 
   local open = 0
   for _, machine in ipairs(machines) do

@@ -42,10 +42,9 @@ describe("the callers of simulated requests", function()
   end
 
   local function results_of_check(app)
-    local seen = {}
-    assert.is_nil(
-      (replay.run(app, 10, 1, { note = function(_, _, text) seen[text] = true end }))
-    )
+    local seen, run = {}, replay.new(app)
+    run.results = { note = function(_, _, text) seen[text] = true end }
+    assert.is_nil(run:play(app:scenario(), 10).divergence)
     return seen
   end
 
