@@ -6,6 +6,7 @@
 -- A batch could use up the limits of sample.lua all by itself, so it is tried with a few of its
 -- items first, and as a whole only after all other calls.
 local replies = require "moonclave.cli.deploy.replies"
+local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local samples = require "moonclave.cli.deploy.sample"
 local variants = require "moonclave.cli.deploy.variants"
@@ -33,9 +34,11 @@ local function attempt(replay, call, arguments)
   local outcome = replies.compare(old, new)
   if not old then return outcome end
   if writes and (old.code == "ok" or new.code == "ok") then
+    local sample, began = replay.new_sample, channel.clock()
     for _, at in ipairs(writes:compare(call.entry.index, old.code == new.code)) do
       table.insert(replay.written, { call = call, outcome = outcome, at = at })
     end
+    sample.deadline = sample.deadline + channel.clock() - began -- It has its own limits.
   end
 
   -- Once a write has reached only one machine, other replies may differ for that reason alone.

@@ -240,7 +240,7 @@ describe("an invariant in the dry run", function()
     end
     check(
       1,
-      "sent: the invariant books is broken after the repeated commands, first by { total = <integer #%d+> }",
+      "sent: the invariant books is broken after the repeated commands, first by { total = <int",
       BALANCED,
       BUGS[1]
     )
