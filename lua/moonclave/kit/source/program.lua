@@ -51,7 +51,7 @@ local NO_LIST = {
 ---@field members table<table, table>  lists of the values that are assigned into each table, by
 ---  key; those with computed keys are under `true`
 ---@field globals table<string, table>  the values that are assigned to globals
----@field resolving table<table, true>  the names that are being followed, which may form a circle
+---@field resolved table<table, table>  the results of resolve
 ---@field names table<table, string|false>  the results of name_of
 local Program = {}
 Program.__index = Program
@@ -92,8 +92,8 @@ end
 ---@return table
 function Program:resolve(node)
   node = tree.value_of(node)
-  if self.resolving[node] then return node end
-  self.resolving[node] = true
+  if self.resolved[node] then return self.resolved[node] end
+  self.resolved[node] = node -- The names may form a circle.
   local module, root = tree.required_by(node, self.roots)
   local value
   if module then
@@ -106,9 +106,8 @@ function Program:resolve(node)
   elseif not node.operator then
     value = node.operand
   end
-  value = value and self:resolve(value)
-  self.resolving[node] = nil
-  return value or node
+  self.resolved[node] = value and self:resolve(value) or node
+  return self.resolved[node]
 end
 
 ---Returns the text of the constant that an expression stands for.
@@ -172,8 +171,9 @@ end
 ---@param node? table
 ---@return table<string, table>?
 function Program:fields_of(node)
-  local value = node and self:resolve(node)
-  if not (node and value.fields) or self.members[value] then return nil end
+  if not node then return nil end
+  local value = self:resolve(node)
+  if not value.fields or self.members[value] then return nil end
   for _, item in ipairs(value.items) do
     if not item.field then return nil end
   end
@@ -306,6 +306,7 @@ local function link_assignment(self, target)
   elseif tree.global_of(target) then
     self.globals[target.name] = definition(target.new_value)
   end
+  self.resolved = {}
 end
 
 -- A parameter has a role because of its name, or of its position in a function that the host calls.
@@ -400,7 +401,7 @@ local function script_of(self, files, ...)
 end
 
 local link = remembered(function(_, files)
-  local self = setmetatable({ roots = {}, members = {}, globals = {}, resolving = {} }, Program)
+  local self = setmetatable({ roots = {}, members = {}, globals = {}, resolved = {} }, Program)
   self.handlers, self.roles, self.names = {}, {}, {}
   self.uses, self.mentions, self.calls, self.callers = {}, {}, {}, {}
 

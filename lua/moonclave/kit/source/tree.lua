@@ -164,9 +164,8 @@ local function add_node(file, node, parent)
   end
 
   local module = M.required_by(node)
-  for _, ending in ipairs(module and { ".lua", "/init.lua" } or {}) do
-    table.insert(file.required, module:gsub("%.", "/") .. ending)
-  end
+  local base = module and module:gsub("%.", "/")
+  if base then collections.append(file.required, { base .. ".lua", base .. "/init.lua" }) end
 end
 
 local trees_by_path = remembered(function() return {} end)

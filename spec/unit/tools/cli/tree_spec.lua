@@ -26,6 +26,17 @@ describe("the tree of a Lua file", function()
     assert.equal(values[2], tree.value_of(values[2]))
   end)
 
+  it("is linked quickly although each field is defined by the previous one twice", function()
+    local lines = { "local t = {} t.a0 = t" }
+    for i = 1, 60 do
+      lines[i + 1] = ("t.a%d = t.a%d.a%d"):format(i, i - 1, i - 1)
+    end
+    local text = table.concat(lines, "\n") .. " return t.a60"
+    local program = require "moonclave.kit.source.program".of { ["fsm.lua"] = text }
+    local body = program.roots["fsm.lua"].body
+    assert.equal(body[1].values[1], program:resolve(body[#body].values[1]))
+  end)
+
   it("tells globals from locals, and code from strings and comments", function()
     local file = tree.parse(
       "fsm.lua",

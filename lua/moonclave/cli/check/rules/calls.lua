@@ -16,10 +16,11 @@ return function(app, report)
   local program = app.program
   local function check(node, at, text)
     local call = program.calls[node]
-    local base = call and not (call.protector or node.method) and call.callee.base
-    local owner, key =
-      base and (program:name_of(base) or base.name == "ctx" and "ctx"), base and call.callee.key
-    if key and (owner == "module" or (RAISING[owner] or {})[key]) then
+    local callee = call and not (call.protector or node.method) and call.callee or {}
+    local base, key = callee.base, callee.key
+    if not key then return end
+    local owner = program:name_of(base) or base.name == "ctx" and "ctx"
+    if owner == "module" or (RAISING[owner] or {})[key] then
       report(at, "call", text:format((base.name or owner) .. "." .. key))
     end
   end

@@ -47,8 +47,10 @@ return function(app, report)
   local program = app.program
   for _, call in ipairs(program.api.calls) do
     local arguments = name_of(call) == "cluster.command" and call.arguments[2]
-    local is_judged = arguments and not is_considered(program, call)
-    for _, item in ipairs(is_judged and tree.value_of(arguments).items or {}) do
+    local items = arguments
+      and not is_considered(program, call)
+      and tree.value_of(arguments).items
+    for _, item in ipairs(items or {}) do
       local source = item.field and source_of(program, item)
       if source then
         report(

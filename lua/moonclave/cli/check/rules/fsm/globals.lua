@@ -35,11 +35,10 @@ end)
 -- If an expression is a global or its member, returns the name of that global, and the whole name.
 -- A local stands for a global only if that exists, because a module may have tested for it.
 local function global_in(program, node)
-  if not node.base then return tree.global_of(node), node.name end
-  local name = tree.global_of(node.base)
-  local aliased = not name and tree.global_of(program:resolve(node.base))
-  name = name or aliased and not sandbox(aliased) and aliased
-  return name, name and name .. tree.key_text(node)
+  if not node.base then return tree.global_of(node), node.name or "" end
+  local name, aliased = tree.global_of(node.base), tree.global_of(program:resolve(node.base))
+  if not name and aliased and not sandbox(aliased) then name = aliased end
+  return name, (name or "") .. tree.key_text(node)
 end
 
 -- Compilers write `unpack or table.unpack` and `math.maxinteger or math.pow(2, 53)` for other
@@ -70,8 +69,8 @@ local function check_file(program, file, report)
   for _, node in ipairs(file.nodes) do
     local name, path = global_in(program, node)
     -- A required module may test for globals while it is loaded: missing ones are nil then.
-    local is_judged = name and (file.path == "fsm.lua" or node.within.parent)
-    if is_judged and not path:find "%[" and not (written[name] or written[path]) then
+    local is_judged = file.path == "fsm.lua" or node.within and node.within.parent
+    if name and is_judged and not path:find "%[" and not (written[name] or written[path]) then
       -- A library's member is checked only if the library exists.
       local problem = (node.name or not sandbox(name)) and sandbox(path)
       if problem and not is_for_other_lua(program, node) then

@@ -27,8 +27,8 @@ end
 function M.check_prefixes(app, report)
   local program = app.program
   for _, call in ipairs(program.fsm.calls) do
-    local name, prefix, range = table.unpack(call.arguments)
-    name = range and is_delete(program, call.callee) and program:constant(name)
+    local path, prefix, range = table.unpack(call.arguments)
+    local name = range and is_delete(program, call.callee) and program:constant(path)
     local key, count = (app.sql.tables[name] or {}).key, name and #(prefix.items or {})
     if key and count > 0 and key[count + 2] then
       if range.value == "all" or range.fields and not range.fields.column then

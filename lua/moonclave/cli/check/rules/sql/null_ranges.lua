@@ -65,9 +65,9 @@ end
 return function(app, report)
   local program = app.program
   for _, call in ipairs(program.loadable.calls) do
-    local path, prefix, options = table.unpack(call.arguments)
-    options = call.callee.key == "range" and options and program:resolve(options)
-    path = options and options.fields and program:constant(path)
+    local first, prefix, given = table.unpack(call.arguments)
+    local options = call.callee.key == "range" and given and program:resolve(given) or {}
+    local path = options.fields and program:constant(first)
     local declared, index = find_index(app.sql.tables, path or "")
     local name = index and bounded_name(program, index, program:resolve(prefix), options)
     local column = name and nullable_column(declared, index, name)
