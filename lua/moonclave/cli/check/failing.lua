@@ -2,7 +2,7 @@
 -- in a correct app, so a function counts as broken only if no data could have avoided its error.
 local collections = require "moonclave.base.collections"
 local programs = require "moonclave.kit.source.program"
-local source = require "moonclave.cli.check.source"
+local reporter = require "moonclave.cli.check.reporter"
 local tallies = require "moonclave.kit.sim.tally"
 local tree = require "moonclave.kit.source.tree"
 
@@ -30,7 +30,7 @@ function M.forbidden(text, findings)
   local is_missing = text:find " not available in a state machine"
     or text:find " was not loaded with the app"
   local rule = text:find " outside the state" and "kept outside" or is_missing and "not there"
-  if rule then M.add(findings, source.finding_of("fsm.lua", rule, text)) end
+  if rule then M.add(findings, reporter.of_error("fsm.lua", rule, text)) end
   return rule ~= nil
 end
 
@@ -60,7 +60,7 @@ end
 ---@param advice string  is appended to the text
 ---@return moonclave.cli.check.finding
 function M.never_done(one, advice)
-  local finding = source.finding_of("fsm.lua", "never done", one.text)
+  local finding = reporter.of_error("fsm.lua", "never done", one.text)
   finding.identity = one.what
   finding.text = ("every %s %s, %d of %d: %s%s"):format(
     one.what,
@@ -146,10 +146,8 @@ end
 local function reads_assigned_field(nodes, definition)
   local keys = {}
   for _, node in ipairs(nodes) do
-    for _, target in
-      ipairs(node.targets and not is_within(node, definition) and node.targets or {})
-    do
-      keys[target.key or ""] = true
+    if node.new_value and node.key and not is_within(node, definition) then
+      keys[node.key] = true
     end
   end
   return tree.has(definition, function(node) return keys[node.key] end)
@@ -189,7 +187,7 @@ function M.check(run, app, findings)
   end
 
   local function is_certain(one)
-    local failure = source.finding_of("fsm.lua", "", one.text)
+    local failure = reporter.of_error("fsm.lua", "", one.text)
     local text, definition = failure.text, definitions[one.what]
     if text:find "^a query cannot " or text:find "a function is not plain data$" then
       return true

@@ -3,8 +3,8 @@ local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
 local gate = require "moonclave.cli.check.gate"
+local loading = require "moonclave.cli.check.loading"
 local process = require "moonclave.process"
-local source = require "moonclave.cli.check.source"
 
 local M = {}
 
@@ -44,7 +44,7 @@ end
 local function declarations_of(app)
   if not process.confine() then return {} end
   local config = channel.pack(app.config)
-  local _, _, report = source.load_scripts(app.bundle, config, app.machine:names(), {}, print)
+  local _, _, report = loading.load_scripts(app.bundle, config, app.machine:names(), {}, print)
   return { route_types = report and report.route_types }
 end
 

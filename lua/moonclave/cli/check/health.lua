@@ -1,7 +1,7 @@
 -- Finds health functions that a node would report as `health_failed`. The results are judged by the
 -- node's own code, so the two cannot disagree.
 local app = require "moonclave.node.monitor.app"
-local finding_of = require "moonclave.cli.check.source".finding_of
+local finding_of = require "moonclave.cli.check.reporter".of_error
 local forbidden = require "moonclave.cli.check.failing".forbidden
 local names = require "moonclave.base.names"
 

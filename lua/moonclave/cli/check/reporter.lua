@@ -44,6 +44,16 @@ function M.locate(path, message)
   return { path = file or path, line = math.tointeger(line) or 0 }, text or tostring(message)
 end
 
+---Turns such an error into a finding.
+---@param path string
+---@param rule string
+---@param message any
+---@return moonclave.cli.check.finding
+function M.of_error(path, rule, message)
+  local at, text = M.locate(path, message)
+  return M.finding(at, rule, text)
+end
+
 ---Says what the comments of a file ignore.
 ---@param files table<string, string>
 ---@param path string

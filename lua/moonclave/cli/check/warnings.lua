@@ -1,6 +1,6 @@
 -- Turns the warnings of a running state machine (src/replicated/vm/sandbox/warnings.h) into
 -- findings.
-local finding_of = require "moonclave.cli.check.source".finding_of
+local finding_of = require "moonclave.cli.check.reporter".of_error
 
 local M = {}
 

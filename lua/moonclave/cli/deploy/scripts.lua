@@ -6,10 +6,10 @@ local access = require "moonclave.cli.check.access"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
+local loading = require "moonclave.cli.check.loading"
 local narrowing = require "moonclave.cli.deploy.narrowing"
 local printer = require "moonclave.base.printer"
 local scripts = require "moonclave.scripts"
-local source = require "moonclave.cli.check.source"
 
 local M = {}
 
@@ -98,7 +98,7 @@ function M.running_app(cluster, status)
   return (cluster.client:rpc("app", nil, { again = true }))
 end
 
--- Returns the results of source.load_scripts.
+-- Returns the results of loading.load_scripts.
 local function load_here(found, cluster, config, machine, list)
   local function packed(method)
     return function() return channel.pack(cluster:rpc(method)) end
@@ -109,7 +109,7 @@ local function load_here(found, cluster, config, machine, list)
     config = packed "config",
   }
   local function problem(_, why) list[#list + 1] = why end
-  return source.load_scripts(
+  return loading.load_scripts(
     found.bundle,
     channel.pack(config),
     machine:names(),
@@ -129,10 +129,10 @@ local function load_on_nodes(found, machine, list)
   local loads, _, why = scripts.check_policy(found.bundle) -- A policy runs in the sandbox.
   if not loads then list[#list + 1] = why end
 
-  local secrets, names = source.listed_secrets(found.bundle), machine:names()
+  local secrets, names = loading.listed_secrets(found.bundle), machine:names()
   local has_api = found.contents["api.lua"] or names.modules
   local api = found.try_on_members().api or not has_api and {} or nil
-  return secrets, api and source.rules_of(api, names), api
+  return secrets, api and loading.rules_of(api, names), api
 end
 
 -- Checks that the scripts of found.bundle load, and adds the reason for each failure to `list`.

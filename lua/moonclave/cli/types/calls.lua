@@ -7,9 +7,9 @@ local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local errors = require "moonclave.base.errors"
 local fsm = require "moonclave.fsmcore"
+local loading = require "moonclave.cli.check.loading"
 local names = require "moonclave.base.names"
 local rocks = require "moonclave.base.rocks"
-local source = require "moonclave.cli.check.source"
 local types = require "moonclave.sandbox.types"
 
 local M = {}
@@ -82,7 +82,7 @@ function M.of(path, config)
   local machine, bundle = M.load(path)
   rocks.add_to_cpath(path)
   local function reject(_, why) fail(why) end
-  local _, rules, api = source.load_scripts(
+  local _, rules, api = loading.load_scripts(
     bundle,
     channel.pack(config or channel.object {}),
     machine:names(),

@@ -3,9 +3,9 @@
 -- connection to the cluster, and cannot end the check.
 local channel = require "moonclave.channel"
 local fail = require "moonclave.base.errors".fail
+local loading = require "moonclave.cli.check.loading"
 local process = require "moonclave.process"
 local program = require "moonclave.program"
-local source = require "moonclave.cli.check.source"
 
 local POLL_S = 1
 
@@ -45,7 +45,7 @@ return function(node, app, names, problem)
     program.setenv("MOONCLAVE_TOKEN", "")
     local failures = {}
     local function note(file, text) failures[#failures + 1] = { file = file, why = text } end
-    local secrets, rules, report = source.load_scripts(app.bundle, config, names, ports, note)
+    local secrets, rules, report = loading.load_scripts(app.bundle, config, names, ports, note)
     local route_types = (report or {}).route_types
     return { failures = failures, secrets = secrets, rules = rules, route_types = route_types }
   end)

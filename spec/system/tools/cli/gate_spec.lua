@@ -2,10 +2,10 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local fsm = require "moonclave.fsmcore"
+local loading = require "moonclave.cli.check.loading"
 local programs = require "support.compatibility.upgrades.programs"
 local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
-local source = require "moonclave.cli.check.source"
 
 local APP = [[
 local fsm = require "moonclave.fsm" { version = %d }
@@ -255,7 +255,7 @@ describe("every example", function()
   cluster.it("passes a first deploy without --force", function()
     local secrets <close> = shell.folder()
     for _, app in ipairs(apps) do
-      for _, name in ipairs(source.listed_secrets((fsm.bundle(app)))) do
+      for _, name in ipairs(loading.listed_secrets((fsm.bundle(app)))) do
         shell.write(secrets.path .. "/" .. name, ("k"):rep(32))
       end
     end

@@ -1,8 +1,8 @@
 -- An app's files as editors and other systems save them.
 local fsm = require "moonclave.fsmcore"
+local list_left_out = require "moonclave.cli.check.left_out"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
-local source = require "moonclave.cli.check.source"
 
 local FSM = "return { commands = {}, queries = { one = function() return 1 end } }"
 local COPIES = {
@@ -58,7 +58,7 @@ describe("an app", function()
       local deployed = fsm.files(fsm.bundle(write(files)))
       assert.equal(
         #COPIES .. " files in public/: backups and editors' copies are not served",
-        source.left_out(folder.path)
+        list_left_out(folder.path)
       )
 
       local cluster <close> = sim.cluster { app = folder.path, nodes = 1 }
