@@ -132,7 +132,7 @@ end
 ---@param deploy { old: any, new: any, running: string, bundle: string, migrated: integer }
 ---@param written table
 ---@return table
-function M.new(deploy, written)
+function M.begin(deploy, written)
   local self = collections.merge({ known = {}, keys = 0, base_id = 0, last_id = 0 }, deploy)
   self.tables = shared_tables(self.old, self.new)
   self.old_source, self.new_source = masks.new { self.running }, masks.new { self.bundle }

@@ -100,8 +100,8 @@ local HARMLESS = {
     "a check moves behind a write, which it rolls back",
     '  if payer.balance - payer.held < args.cents then error { code = "no_funds" } end\n',
     "",
-    'status = "open" })',
-    'status = "open" })\n'
+    'status = "open" }\n  )',
+    'status = "open" }\n  )\n'
       .. '  if payer.balance - payer.held < args.cents then error { code = "no_funds" } end',
   },
   {

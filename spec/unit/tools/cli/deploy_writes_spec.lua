@@ -52,7 +52,7 @@ local function shown(...)
     calls[i] = { name = call[1], arguments = call[2], entry = entry }
   end
   local job = { cache = caches.new(), check_outcome = function() end, mask = masks.OFF }
-  job.writes = writes.new(deploy, {})
+  job.writes = writes.begin(deploy, {})
   local texts = {}
   for i, one in ipairs(commands.try(calls, collections.merge(job, deploy)).writes) do
     texts[i] = one.name .. " " .. one.text
