@@ -23,7 +23,7 @@ local function attempt(replay, call, arguments)
       call.name,
       function() return machine:apply(call.entry, call.name, arguments, call.user, call.caller) end
     )
-    replay.check_outcome(reply.code)
+    samples.check_outcome(reply.code)
     return reply
   end
 
@@ -164,7 +164,7 @@ local function rejections(calls, mask)
 end
 
 -- Tries `calls`, a list of { name, entry, arguments, user, caller }, on the machines `job.old` and
--- `job.new`, which read from `job.cache`. job.check_outcome(code) raises if a call has no outcome.
+-- `job.new`, which read from `job.cache`.
 -- `job.writes` is nil or the object of writes.lua. With `job.is_urgent`, no call gets a credit.
 -- Returns the result of replies.summarize for `job.mask`, with these fields:
 --   commands   instead of `calls`

@@ -17,8 +17,8 @@
 -- and has been converted anyway.
 local changes = require "moonclave.cli.stored.changes"
 local channel = require "moonclave.channel"
+local check_outcome = require "moonclave.cli.deploy.sample".check_outcome
 local collections = require "moonclave.base.collections"
-local fail = require "moonclave.base.errors".fail
 local modules = require "moonclave.cli.stored.modules"
 local rows = require "moonclave.cli.deploy.rows"
 local system_root = require "moonclave.cli.stored.system_root"
@@ -52,12 +52,6 @@ local function begin_run(trip)
   entry.index, entry.shortens_retention = entry.index - 1, true
   entry.skips_on_deploy = true
   return { machine = trip.copy_old(), entry = entry }
-end
-
-local function check_outcome(code)
-  if code == "internal" or code == "timeout" then
-    fail(code, "the test of the migration lacks memory or cannot read a row")
-  end
 end
 
 -- ---- timers ----

@@ -1,6 +1,7 @@
 -- Limits the work of trying recent calls or pending timers. A single call may read many thousands
 -- of rows over the network, and must neither delay a rollback nor crowd out other calls.
 local channel = require "moonclave.channel"
+local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 
 local M = {}
@@ -18,6 +19,12 @@ local MANY_ROWS = "reads many rows, and has already worked"
 
 -- Returns true if a reason for skipping a call is a limit of the dry run, and not the new version.
 function M.is_limit(why) return why == M.OUT_OF_TIME or why == M.UNSTEADY or why == MANY_ROWS end
+
+-- Raises an error if a call has no outcome, because it lacks memory or cannot read a row.
+function M.check_outcome(code)
+  if code == "internal" then fail(code, "not enough memory for the state here") end
+  if code == "timeout" then fail(code, "a row cannot be read") end
+end
 
 -- Converts the list [name, arguments, user?, caller?] to { name, arguments, user, caller }.
 function M.call(list)

@@ -9,11 +9,11 @@ local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
+local findings = require "moonclave.cli.deploy.findings"
 local fsm = require "moonclave.fsmcore"
 local inexact = require "moonclave.cli.deploy.inexact"
 local is_retired = require "moonclave.sandbox.index_changes".is_retired
 local lookups = require "moonclave.cli.rows.lookups"
-local mistakes = require "moonclave.cli.deploy.mistakes"
 local modules = require "moonclave.cli.stored.modules"
 local plural = require "moonclave.base.format".plural
 local program = require "moonclave.program"
@@ -107,7 +107,7 @@ local function check_migrations(job, machine)
   end
   return collections.append(
     inexact.objections(job.original.inexact, stored, declared),
-    mistakes.in_source(job.original.bundle, job.bundle, stored, declared)
+    findings.in_source(job.original.bundle, job.bundle, stored, declared)
   )
 end
 
@@ -260,7 +260,7 @@ local function check_open_work(terminal, job, path, objections)
   local deploy =
     { old = machine, new = machine, entry = last, about = about, bundle = job.bundle }
   deploy.running, deploy.config = job.original.bundle, job.original.config
-  collections.append(objections, mistakes.in_substitute(deploy))
+  collections.append(objections, findings.in_substitute(deploy))
 end
 
 -- Writes the new backup into a temporary folder, and prints what it has checked. Raises an error if

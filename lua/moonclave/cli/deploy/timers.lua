@@ -10,6 +10,8 @@ local M = {}
 
 local TRIED_MAX = 10 -- for each command
 local CANCELLED = "cancelled by a command that was tried"
+local NOT_RETRIED = "the deploy does not retry the failed work of %s (%d). If this version can do "
+  .. "it, run `moonclave failures %s --retry --all` afterwards"
 
 -- Returns the number of pending timers by command, a list of the earliest timers of each, and the
 -- total number. ../stored/system_root.lua describes a timer.
@@ -53,17 +55,16 @@ function M.unfit(machine)
   return list
 end
 
--- Returns a list of { kind, count } for the failed timers that could be retried with the machine's
--- app. A deploy does not retry them.
+-- Returns a warning for each kind of failed timers that could be retried with the machine's app.
 function M.retryable(machine)
   local code, failed = machine:query "$failures"
-  local commands, list = collections.set(machine:names().commands), {}
+  local commands, texts = collections.set(machine:names().commands), {}
   for _, one in ipairs(code == "ok" and failed.kinds or {}) do
     if commands[one.kind:match "^timer:(.*)"] then
-      list[#list + 1] = { kind = one.kind, count = one.count }
+      texts[#texts + 1] = NOT_RETRIED:format(one.kind, one.count, one.kind)
     end
   end
-  return list
+  return texts
 end
 
 local function is_failure(code) return code and code ~= "ok" and code ~= "skipped" end
@@ -129,13 +130,8 @@ function M.try(old, new, last, cache, chosen)
   local commands, succeeded, new_sample, old_sample = {}, {}, samples.pair(cache)
 
   for i, timer in ipairs(remaining(old, new, chosen, found)) do
-    local entry = {
-      index = last.index + i,
-      term = last.term,
-      fence_offset = last.fence_offset,
-      time = math.max(timer.time, last.time),
-      seed = last.seed,
-    }
+    local entry = collections.merge({}, last)
+    entry.index, entry.time = last.index + i, math.max(timer.time, last.time)
     local function try(sample, machine)
       return sample:try(
         timer.command,

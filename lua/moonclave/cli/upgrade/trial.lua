@@ -10,6 +10,7 @@ local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local commands = require "moonclave.cli.deploy.commands"
+local column_samples = require "moonclave.cli.deploy.column_samples"
 local doubled_timers = require "moonclave.cli.check.doubled_timers"
 local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
@@ -17,13 +18,13 @@ local gate = require "moonclave.cli.check.gate"
 local lookups = require "moonclave.cli.rows.lookups"
 local masks = require "moonclave.cli.deploy.mask"
 local modules = require "moonclave.cli.stored.modules"
-local pass_risks = require "moonclave.cli.deploy.pass_risks"
 local plural = require "moonclave.base.format".plural
 local reviews = require "moonclave.cli.deploy.reviews"
 local row_caches = require "moonclave.cli.rows.cache"
 local rows = require "moonclave.cli.deploy.rows"
 local steps = require "moonclave.cli.upgrade.steps"
 local temporary_rows = require "moonclave.cli.backups.rows"
+local samples = require "moonclave.cli.deploy.sample"
 local timers = require "moonclave.cli.deploy.timers"
 local trials = require "moonclave.cli.deploy.trial"
 
@@ -40,7 +41,7 @@ local function copy_at(job, level)
   collectgarbage() -- Frees the previous copy.
   local machine = fsm.new(job.about.settings, level)
   local code, text = machine:restore_begin(job.app.bundle, job.app.init)
-  trials.check_outcome(code)
+  samples.check_outcome(code)
   if code ~= "ok" then return nil, text end
   machine:restore_copy(job.app.last, job.old)
   machine:follow_rows(job.cache.read, job.about.index)
@@ -108,7 +109,7 @@ end
 -- Unlike a deploy, raising the level begins no pass that would correct the stored values.
 local function compare_columns(job)
   local old, new = { machine = job.old }, { machine = assert(copy_at(job, job.level)) }
-  local sampled = pass_risks.sample(old, new, job.cache)
+  local sampled = column_samples.take(old, new, job.cache)
   for _, path in ipairs(collections.keys(sampled)) do
     local sample = sampled[path].sample
     if sample.error then
@@ -129,7 +130,7 @@ end
 local function review_at(job, level)
   local machine = assert(copy_at(job, level))
   local code, text = machine:upgrade(job.app.bundle, job.entry)
-  trials.check_outcome(code)
+  samples.check_outcome(code)
   if code ~= "ok" then return { rejected = job.mask:rejection(text), problems = {} } end
   return { logged = machine:logged(), problems = reviews.run(machine, "deploy", masks.OFF) }
 end
@@ -194,7 +195,7 @@ local function try_deploy(job)
   job.mask:add(bundle)
   local machine = assert(copy_at(job, job.about.level))
   local code, text = machine:upgrade(bundle, job.entry)
-  trials.check_outcome(code)
+  samples.check_outcome(code)
   if code ~= "ok" then return table.insert(job.of_deploy, job.mask:rejection(text)) end
 
   for _, one in ipairs(reviews.run(machine, "deploy", job.mask)) do
@@ -218,7 +219,6 @@ local function compare_commands(job, new)
     old = job.old,
     new = new,
     cache = job.cache,
-    check_outcome = trials.check_outcome,
     mask = job.mask,
   })
   local blocks = collections.set(commands.blocking(tried))

@@ -2,7 +2,7 @@
 local backfills = require "moonclave.cli.deploy.backfills"
 local fsm = require "native.machine"
 local monitor = require "moonclave.node.monitor.app"
-local pass_risks = require "moonclave.cli.deploy.pass_risks"
+local column_samples = require "moonclave.cli.deploy.column_samples"
 local pack = require "moonclave.channel".pack
 
 local APP = [[
@@ -754,10 +754,10 @@ describe("the dry run of a deploy with a filled or computed column", function()
     end
     local old, new, cache = version(from), version(to), { bytes = 0 }
     deploy(to)
-    local sampled = pass_risks.sample(old, new, cache)
+    local sampled = column_samples.take(old, new, cache)
     local fills = backfills.try_fills(old.machine, new.machine, entry(), cache, sampled)
-    local found = pass_risks.list(sampled, fills, options.is_rollback)
-    return table.concat(found.objections, "\n"), table.concat(found.warnings, "\n")
+    local objections, others = backfills.risks(sampled, fills, options.is_rollback)
+    return table.concat(objections, "\n"), table.concat(others, "\n")
   end
 
   it("objects to a new or changed function that fails, even beyond the first batch", function()

@@ -77,7 +77,6 @@ local function try(before, after)
     old = old,
     new = new,
     cache = caches.new(),
-    check_outcome = function() end,
     mask = require "moonclave.cli.deploy.mask".OFF,
   })
   local findings, blocking = {}, {}

@@ -1,8 +1,8 @@
 -- The mistakes that a deploy finds by comparing the new version with the running one and its data,
 -- and the correct changes that look similar.
+local findings = require "moonclave.cli.deploy.findings"
 local fsm = require "moonclave.fsmcore"
 local inexact = require "moonclave.cli.deploy.inexact"
-local mistakes = require "moonclave.cli.deploy.mistakes"
 
 local APP = 'local fsm = require "moonclave.fsm" { version = %d }\n%s\n'
   .. "fsm.commands.use = fsm.commands.use or function() end\nreturn fsm"
@@ -33,7 +33,7 @@ local function deploy(before, after, version)
   local old, new = copy_old(), copy_old()
   local code, text = new:upgrade(bundle, entry(3))
   assert.equal("ok", code, text)
-  local objections, warnings = mistakes.in_deploy {
+  local objections, warnings = findings.in_deploy {
     running = running,
     bundle = bundle,
     old = old,
@@ -45,7 +45,7 @@ local function deploy(before, after, version)
     mask = require "moonclave.cli.deploy.mask".OFF,
   }
   objections[#objections + 1] =
-    mistakes.in_source(running, bundle, inexact.versions(old), inexact.versions(new))[1]
+    findings.in_source(running, bundle, inexact.versions(old), inexact.versions(new))[1]
   return table.concat(objections, "\n"), table.concat(warnings, "\n")
 end
 

@@ -18,7 +18,6 @@ local function try(names, count, run)
     rows = {},
   }
   job.mask = require "moonclave.cli.deploy.mask".OFF
-  function job.check_outcome() end
   return queries.try({ calls = calls, lacking = {} }, job, {})
 end
 

@@ -51,7 +51,7 @@ local function shown(...)
     local entry = collections.merge(collections.merge({}, LAST), { index = LAST.index + i })
     calls[i] = { name = call[1], arguments = call[2], entry = entry }
   end
-  local job = { cache = caches.new(), check_outcome = function() end, mask = masks.OFF }
+  local job = { cache = caches.new(), mask = masks.OFF }
   job.writes = writes.begin(deploy, {})
   local texts = {}
   for i, one in ipairs(commands.try(calls, collections.merge(job, deploy)).writes) do
