@@ -33,10 +33,11 @@ end
 ---@return moonclave.cli.check.value
 function M.formula(kind, ...)
   local text = kind .. (" %p"):rep(select("#", ...)):format(...)
-  local found = known[text] or { kind = kind, depth = 1, ... }
+  local found, depth = known[text] or { kind = kind, ... }, 0
   for _, operand in ipairs(found) do
-    found.depth = math.max(found.depth, (operand.depth or 0) + 1)
+    depth = math.max(depth, operand.depth or 0)
   end
+  found.depth = depth + 1
   known[text] = found
   return found
 end

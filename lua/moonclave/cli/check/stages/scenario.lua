@@ -111,6 +111,7 @@ local function check(app, findings)
   local simulated, problem = apps.load(app.path, app.config)
   if simulated then return play(app, app.replay, simulated, findings) end
 
+  ---@cast problem string
   if problem:sub(1, #app.path + 2) == app.path .. ": " then
     problem = problem:sub(#app.path + 3)
   end
