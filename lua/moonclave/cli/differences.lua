@@ -85,7 +85,7 @@ function M.texts(list, is_literal)
     end
     local path = printer.path(one.path, is_literal)
     texts[i] = { change = one.change, path = path, before = before, after = after }
-    for name, text in pairs(one.has_labels and texts[i] or {}) do -- See deploy/mask.lua.
+    for name, text in pairs(one.has_labels and texts[i] or {}) do -- See deploy/report/mask.lua.
       texts[i][name] = text:gsub('"(<%l+ #[%d */]+>)"', "%1")
     end
   end
@@ -117,8 +117,8 @@ function M.lines(changes)
   return lines
 end
 
----Returns the list changes.first as a deploy's JSON has it, behind a mask (deploy/mask.lua). The
----list inherits the result of M.lines as `lines`, which JSON therefore omits.
+---Returns the list changes.first as a deploy's JSON has it, behind a mask (deploy/report/mask.lua).
+---The list inherits the result of M.lines as `lines`, which JSON therefore omits.
 function M.for_report(changes, mask)
   changes = collections.merge({}, changes)
   changes.first = mask:differences(changes.first)

@@ -1,6 +1,6 @@
 -- `moonclave check` and the test kit, with an app that reads rows.
 local apps = require "moonclave.kit.sim.app"
-local replay = require "moonclave.cli.check.replay"
+local replay = require "moonclave.cli.check.calls.replay"
 local sim = require "moonclave.sim"
 
 local APP = "spec/search/sim/reads"

@@ -2,8 +2,8 @@
 -- workers, and sets the clock.
 local assert = require "luassert"
 local fsm = require "native.machine"
-local masks = require "moonclave.cli.deploy.mask"
-local reviews = require "moonclave.cli.deploy.reviews"
+local masks = require "moonclave.cli.deploy.report.mask"
+local reviews = require "moonclave.cli.deploy.trial.reviews"
 
 local M = {}
 M.__index = M

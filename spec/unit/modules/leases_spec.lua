@@ -2,7 +2,7 @@
 local apps = require "moonclave.kit.sim.app"
 local fsm = require "native.machine"
 local problems = require "support.units.problems"
-local replay = require "moonclave.cli.check.replay"
+local replay = require "moonclave.cli.check.calls.replay"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 

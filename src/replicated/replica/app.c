@@ -23,7 +23,7 @@
  * and deletes what is dormant. It may be a string with the names.
  *
  * `inexact` replaces the record of inexact rollbacks, which the system tree only stores for
- * `moonclave deploy` (lua/moonclave/cli/deploy/inexact.lua).
+ * `moonclave deploy` (lua/moonclave/cli/deploy/cluster/inexact.lua).
  *
  * LEVEL raises the compatibility level (base/level.h) by one. Its payload is {"level": n}. It loads
  * the app again, so that the app behaves as on a node that has started from a later snapshot. If

@@ -8,7 +8,7 @@ local fsm = require "moonclave.fsmcore"
 local modules = require "moonclave.cli.stored.modules"
 local offline = require "moonclave.cli.archive.offline"
 local plural = require "moonclave.base.format".plural
-local samples = require "moonclave.cli.deploy.sample"
+local samples = require "moonclave.cli.deploy.calls.sample"
 local system_root = require "moonclave.cli.stored.system_root"
 
 local M = {}

@@ -1,18 +1,18 @@
 -- Says what a restore changes besides the data, and what the restored state does as soon as it
 -- runs. The replicated time does not go back, so everything that has become due since the backup
 -- happens at once. Work that was open in the backup is done again.
-local access = require "moonclave.cli.check.access"
+local access = require "moonclave.cli.check.bundle.access"
 local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
 local iso8601 = require "moonclave.base.iso8601"
-local masks = require "moonclave.cli.deploy.mask"
-local narrowing = require "moonclave.cli.deploy.narrowing"
+local masks = require "moonclave.cli.deploy.report.mask"
+local narrowing = require "moonclave.cli.deploy.report.narrowing"
 local offline = require "moonclave.cli.archive.offline"
 local own_timers = require "moonclave.cli.archive.own_timers"
 local plural = require "moonclave.base.format".plural
 local printer = require "moonclave.base.printer"
 local resolve_rules = require "moonclave.worker.access".resolve
-local reviews = require "moonclave.cli.deploy.reviews"
+local reviews = require "moonclave.cli.deploy.trial.reviews"
 local system_root = require "moonclave.cli.stored.system_root"
 local tree = require "moonclave.cli.stored.tree"
 local timeouts = require "moonclave.cli.archive.timeouts"
@@ -68,10 +68,10 @@ end
 -- and this response to the method `app`. `api` is the report of ../../worker/load.lua from the
 -- leader's trial of the backup's app, if there is one. `running` is nil or the result of
 -- scripts.running_declarations (../deploy/). The reader no longer has the state afterwards.
--- Returns a table with these fields, behind `mask` (../deploy/mask.lua):
+-- Returns a table with these fields, behind `mask` (../deploy/report/mask.lua):
 --   access    the backup's access rules, or nil if they are not known. `opens`, `closes` and
---             `reveals` are the changes, as in ../check/access.lua
---   narrows   as in ../deploy/narrowing.lua
+--             `reveals` are the changes, as in ../check/bundle/access.lua
+--   narrows   as in ../deploy/report/narrowing.lua
 --   code      { before, after }, each with the app's hash and version; nil if the app is the same
 --   erased    true if the backup is of this cluster, and older than its last purge
 --   overdue   the result of find_overdue

@@ -8,9 +8,9 @@
 local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
-local masks = require "moonclave.cli.deploy.mask"
+local masks = require "moonclave.cli.deploy.report.mask"
 local programs = require "moonclave.kit.source.program"
-local reviews = require "moonclave.cli.deploy.reviews"
+local reviews = require "moonclave.cli.deploy.trial.reviews"
 local tree = require "moonclave.kit.source.tree"
 
 local M = {}

@@ -48,7 +48,7 @@ local RULES = {
   { "commands", require "moonclave.cli.check.rules.commands", loaded = true },
   { "arguments", require "moonclave.cli.check.rules.arguments" },
   { "aliases", require "moonclave.cli.check.rules.fsm.aliases", loaded = true },
-  { "keys", require "moonclave.cli.check.paths", loaded = true, follows = true, slow = true },
+  { "keys", require "moonclave.cli.check.rules.paths", loaded = true, follows = true, slow = true },
 
   { "unused arguments", require "moonclave.cli.check.rules.sql.unused" },
   { "ranges", require "moonclave.cli.check.rules.sql.null_ranges" },

@@ -3,7 +3,7 @@ local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
 local gate = require "moonclave.cli.check.gate"
-local loading = require "moonclave.cli.check.loading"
+local loading = require "moonclave.cli.check.bundle.loading"
 local process = require "moonclave.process"
 
 local M = {}

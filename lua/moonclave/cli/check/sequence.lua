@@ -2,14 +2,14 @@
 -- findings, and gate.lua decides which of them stop a deploy, a restore or a new cluster.
 local fsm = require "moonclave.fsmcore"
 local reporter = require "moonclave.cli.check.reporter"
-local warnings = require "moonclave.cli.check.warnings"
+local warnings = require "moonclave.cli.check.calls.warnings"
 
 local M = {}
 
 -- Each stage is a function(app, findings). All but the first need an app that loads.
 local STAGES = {
   (require "moonclave.cli.check.stages.source"),
-  require "moonclave.cli.check.doubled_timers".in_app,
+  require "moonclave.cli.check.stages.doubled_timers".in_app,
   (require "moonclave.cli.check.stages.made_up"),
   (require "moonclave.cli.check.stages.scenario"),
 }

@@ -1,8 +1,8 @@
 local deploy = require "moonclave.cli.command.deploy"
-local dormant = require "moonclave.cli.deploy.dormant"
+local dormant = require "moonclave.cli.deploy.cluster.dormant"
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsmcore"
-local masks = require "moonclave.cli.deploy.mask"
+local masks = require "moonclave.cli.deploy.report.mask"
 
 return {
   summary = "list or drop the data that a deploy has set aside",

@@ -1,6 +1,6 @@
 local format = require "moonclave.base.format"
 local listing = require "moonclave.cli.listing"
-local versions = require "moonclave.cli.deploy.versions"
+local versions = require "moonclave.cli.deploy.cluster.versions"
 
 local plural = format.plural
 

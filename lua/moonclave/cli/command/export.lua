@@ -1,6 +1,6 @@
 local backups = require "moonclave.cli.backups"
 local csv = require "moonclave.cli.csv"
-local dormant = require "moonclave.cli.deploy.dormant"
+local dormant = require "moonclave.cli.deploy.cluster.dormant"
 local fail = require "moonclave.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"

@@ -2,7 +2,7 @@
 -- follows their status.
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
-local dormant = require "moonclave.cli.deploy.dormant"
+local dormant = require "moonclave.cli.deploy.cluster.dormant"
 local duration = require "moonclave.base.format".duration
 local fail = require "moonclave.base.errors".fail
 local progress = require "moonclave.node.monitor.purge"

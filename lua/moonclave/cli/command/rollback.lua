@@ -1,6 +1,6 @@
 local deploy = require "moonclave.cli.command.deploy"
 local fail = require "moonclave.base.errors".fail
-local masks = require "moonclave.cli.deploy.mask"
+local masks = require "moonclave.cli.deploy.report.mask"
 
 local NO_PREVIOUS = "the cluster has no previous app. A deploy keeps the app that it replaces, "
   .. "and a rollback forgets it. To go back further, use `moonclave deploy APP --keep-data`"

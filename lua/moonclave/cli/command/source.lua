@@ -5,7 +5,7 @@ local fail = require "moonclave.base.errors".fail
 local format = require "moonclave.base.format"
 local listing = require "moonclave.cli.listing"
 local program = require "moonclave.program"
-local versions = require "moonclave.cli.deploy.versions"
+local versions = require "moonclave.cli.deploy.cluster.versions"
 
 local CONTEXT = 5
 local LIBRARIES = "lua_modules/"

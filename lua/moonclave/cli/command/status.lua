@@ -73,7 +73,7 @@ end
 
 local function add_dormant(lines, status)
   if not status.dormant then return end
-  local dormant = require "moonclave.cli.deploy.dormant"
+  local dormant = require "moonclave.cli.deploy.cluster.dormant"
   lines[#lines + 1] = ("dormant: %s"):format(dormant.line(status.dormant))
 end
 

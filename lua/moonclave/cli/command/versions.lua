@@ -1,7 +1,7 @@
 -- `moonclave versions`: the running and the previous version of the app.
 local format = require "moonclave.base.format"
 local fsm = require "moonclave.fsmcore"
-local versions = require "moonclave.cli.deploy.versions"
+local versions = require "moonclave.cli.deploy.cluster.versions"
 
 ---@param version versions.Version
 ---@param level integer the cluster's compatibility level

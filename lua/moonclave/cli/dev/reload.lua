@@ -6,9 +6,9 @@
 local channel = require "moonclave.channel"
 local credentials = require "moonclave.client.credentials"
 local fsm = require "moonclave.fsmcore"
-local inexact = require "moonclave.cli.deploy.inexact"
+local inexact = require "moonclave.cli.deploy.cluster.inexact"
 local process = require "moonclave.process"
-local queries = require "moonclave.cli.deploy.queries"
+local queries = require "moonclave.cli.deploy.calls.queries"
 local shell_word = require "moonclave.base.format".shell_word
 
 local reload = {}

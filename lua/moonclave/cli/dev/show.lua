@@ -5,7 +5,7 @@ local fsm = require "moonclave.fsmcore"
 local listing = require "moonclave.cli.listing"
 local tty = require "moonclave.tty"
 local reporter = require "moonclave.cli.check.reporter"
-local warnings = require "moonclave.cli.check.warnings"
+local warnings = require "moonclave.cli.check.calls.warnings"
 
 local show = {}
 show.__index = show

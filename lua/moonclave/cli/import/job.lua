@@ -6,7 +6,7 @@
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
-local level = require "moonclave.cli.deploy.level"
+local level = require "moonclave.cli.deploy.cluster.level"
 local meaning_of = require "moonclave.client.errors".meaning
 local process = require "moonclave.process"
 local rules = require "moonclave.cli.import.rules"

@@ -6,7 +6,7 @@
 --   app                            if it was tried: { hash, levels = those at which it loads }
 --   problems, warnings, not_covered   lists of { kind, text }
 --   hidden                         true if labels stand for data in those texts
-local masks = require "moonclave.cli.deploy.mask"
+local masks = require "moonclave.cli.deploy.report.mask"
 local plural = require "moonclave.base.format".plural
 
 local M = {}

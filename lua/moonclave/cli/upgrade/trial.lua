@@ -1,5 +1,5 @@
 -- The dry run of a change of the compatibility level, for `upgrade finalize`, `upgrade check` and
--- `restore`. It runs the parts of a deploy's dry run (../deploy/trial.lua) with one app at two
+-- `restore`. It runs the parts of a deploy's dry run (../deploy/trial/init.lua) with one app at two
 -- levels, and reports only what differs. It runs nothing outside the sandbox, and holds at most two
 -- copies of the state.
 --
@@ -9,23 +9,23 @@ local analyser = require "moonclave.cli.check.analyser"
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
-local commands = require "moonclave.cli.deploy.commands"
-local column_samples = require "moonclave.cli.deploy.column_samples"
-local doubled_timers = require "moonclave.cli.check.doubled_timers"
+local commands = require "moonclave.cli.deploy.calls.commands"
+local column_samples = require "moonclave.cli.deploy.trial.column_samples"
+local doubled_timers = require "moonclave.cli.check.stages.doubled_timers"
 local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 local gate = require "moonclave.cli.check.gate"
 local lookups = require "moonclave.cli.rows.lookups"
-local masks = require "moonclave.cli.deploy.mask"
+local masks = require "moonclave.cli.deploy.report.mask"
 local modules = require "moonclave.cli.stored.modules"
 local plural = require "moonclave.base.format".plural
-local reviews = require "moonclave.cli.deploy.reviews"
+local reviews = require "moonclave.cli.deploy.trial.reviews"
 local row_caches = require "moonclave.cli.rows.cache"
-local rows = require "moonclave.cli.deploy.rows"
+local rows = require "moonclave.cli.deploy.trial.rows"
 local steps = require "moonclave.cli.upgrade.steps"
 local temporary_rows = require "moonclave.cli.backups.rows"
-local samples = require "moonclave.cli.deploy.sample"
-local timers = require "moonclave.cli.deploy.timers"
+local samples = require "moonclave.cli.deploy.calls.sample"
+local timers = require "moonclave.cli.deploy.calls.timers"
 local trials = require "moonclave.cli.deploy.trial"
 
 local M = {}
@@ -265,7 +265,7 @@ end
 -- ---- the whole dry run ----
 
 -- `job` has the `reader` and `about` of a backup, the new `level`, the `log` of recent commands, a
--- `cache` of rows, a `mask` (../deploy/mask.lua), and the `result` to fill.
+-- `cache` of rows, a `mask` (../deploy/report/mask.lua), and the `result` to fill.
 local function compare(job)
   local about = job.about
   job.app, job.reviewed = job.reader:system(), {}

@@ -3,7 +3,7 @@
 -- connection to the cluster, and cannot end the check.
 local channel = require "moonclave.channel"
 local fail = require "moonclave.base.errors".fail
-local loading = require "moonclave.cli.check.loading"
+local loading = require "moonclave.cli.check.bundle.loading"
 local process = require "moonclave.process"
 local program = require "moonclave.program"
 

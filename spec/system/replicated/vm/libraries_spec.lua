@@ -190,7 +190,7 @@ describe("rocks", function()
     local rock = { [ROCKS .. "pl/a.lua"] = "1\n2\n", [ROCKS .. "pl/b.lua"] = "3\n" }
     assert.same(
       { { change = "added", path = ROCKS .. "pl/", lines_added = 3, lines_removed = 0 } },
-      require "moonclave.cli.deploy.files".compare({}, rock)
+      require "moonclave.cli.deploy.report.files".compare({}, rock)
     )
   end)
 end)

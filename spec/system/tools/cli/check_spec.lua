@@ -710,7 +710,7 @@ describe("moonclave check", function()
       for i = 101, 200 do
         rules.commands["c" .. i] = rule
       end
-      return table.concat(require "moonclave.cli.check.access".lines(rules), "\n")
+      return table.concat(require "moonclave.cli.check.bundle.access".lines(rules), "\n")
     end
     assert.matches("c130,%s+and 70 more", text_of "write")
     assert.equal(100, select(2, text_of("user"):gsub("c%d+", "")))

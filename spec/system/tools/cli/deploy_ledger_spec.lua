@@ -282,7 +282,7 @@ describe("an invariant in the dry run", function()
       local endless =
         "WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n FROM r) SELECT max(n) FROM r"
       write(c, { declared("endless", endless), GIFT })
-      local script = [[require "moonclave.cli.deploy.invariants".STEPS_MAX = 1000
+      local script = [[require "moonclave.cli.deploy.trial.invariants".STEPS_MAX = 1000
       deploy(%q, { dry_run = true })]]
       code, text = cluster.moonclave("repl", c:address "n1", "-e", script:format(c.app))
       assert.equal(0, code, text)

@@ -19,7 +19,7 @@ end
 return fsm]]
 -- The tests set the limits, so that they do not depend on the speed of the machine.
 local DRY_RUN = [[
-local limits = require "moonclave.cli.deploy.sample"
+local limits = require "moonclave.cli.deploy.calls.sample"
 limits.TOTAL_S, limits.CALL_S, limits.FETCHES_MIN = math.huge, math.huge, 0
 limits.%s
 local deploy = require "moonclave.cli.command.deploy"

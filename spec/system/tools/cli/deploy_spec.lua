@@ -176,7 +176,7 @@ describe("moonclave deploy", function()
       contents = fsm.files(bundle),
       about = {},
       status = {},
-      mask = require "moonclave.cli.deploy.mask".OFF,
+      mask = require "moonclave.cli.deploy.report.mask".OFF,
       trial = {
         changes = changes,
         before = old:names(),

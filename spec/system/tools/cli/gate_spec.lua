@@ -2,7 +2,7 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local fsm = require "moonclave.fsmcore"
-local loading = require "moonclave.cli.check.loading"
+local loading = require "moonclave.cli.check.bundle.loading"
 local programs = require "support.compatibility.upgrades.programs"
 local releases = require "support.compatibility.releases"
 local shell = require "support.shell"

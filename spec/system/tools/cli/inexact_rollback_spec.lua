@@ -1,7 +1,7 @@
 -- After an inexact rollback, running the migration again needs --force.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local inexact = require "moonclave.cli.deploy.inexact"
+local inexact = require "moonclave.cli.deploy.cluster.inexact"
 local shell = require "support.shell"
 
 -- Version 2 of the app, and that of its module, converts a price to cents.

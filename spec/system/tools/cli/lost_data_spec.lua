@@ -5,7 +5,7 @@ local backups = require "moonclave.cli.backups"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "moonclave.json"
-local masks = require "moonclave.cli.deploy.mask"
+local masks = require "moonclave.cli.deploy.report.mask"
 local previews = require "moonclave.cli.archive.preview"
 local shell = require "support.shell"
 

@@ -4,7 +4,7 @@ local expect = require "support.expect"
 local json = require "moonclave.json"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
-local versions = require "moonclave.cli.deploy.versions"
+local versions = require "moonclave.cli.deploy.cluster.versions"
 
 local FSM = [[
 local fsm = require "moonclave.fsm" { version = 1 }

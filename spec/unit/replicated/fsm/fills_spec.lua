@@ -1,8 +1,8 @@
 -- Columns with `fill` or `computed`: writes, batches, failures, and the deploys that may follow.
-local backfills = require "moonclave.cli.deploy.backfills"
+local backfills = require "moonclave.cli.deploy.trial.backfills"
 local fsm = require "native.machine"
 local monitor = require "moonclave.node.monitor.app"
-local column_samples = require "moonclave.cli.deploy.column_samples"
+local column_samples = require "moonclave.cli.deploy.trial.column_samples"
 local pack = require "moonclave.channel".pack
 
 local APP = [[

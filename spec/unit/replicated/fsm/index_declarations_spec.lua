@@ -3,7 +3,7 @@ local channel = require "moonclave.channel"
 local fsm = require "moonclave.fsmcore"
 local repl_sql = require "moonclave.cli.repl.sql"
 local schema = require "moonclave.sandbox.schema"
-local space = require "moonclave.cli.deploy.space"
+local space = require "moonclave.cli.deploy.cluster.space"
 local sql = require "moonclave.cli.sql"
 
 local APP = [[

@@ -41,7 +41,7 @@ describe("a composite key", function()
 
   it("stays a string in JSON", function()
     local one = { change = "added", path = { "t", key(1, 10) }, after = { [key(2, 3)] = 1 } }
-    local mask = require("moonclave.cli.deploy.mask").OFF
+    local mask = require("moonclave.cli.deploy.report.mask").OFF
     local list = differences.for_report({ first = { one } }, mask)
     assert.equal(
       [=[[{"after":"{ [\"a2!a3!\"] = 1 }","change":"added","path":"t[\"a1!b10!\"]"}]]=],

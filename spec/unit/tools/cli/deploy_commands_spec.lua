@@ -1,9 +1,9 @@
 -- How the dry run of a deploy repeats recent commands, and which failures need --force.
 local caches = require "moonclave.cli.rows.cache"
-local commands = require "moonclave.cli.deploy.commands"
+local commands = require "moonclave.cli.deploy.calls.commands"
 local fsm = require "moonclave.fsmcore"
-local limits = require "moonclave.cli.deploy.sample"
-local timers = require "moonclave.cli.deploy.timers"
+local limits = require "moonclave.cli.deploy.calls.sample"
+local timers = require "moonclave.cli.deploy.calls.timers"
 
 local APP = [[
 local commands = {}
@@ -77,7 +77,7 @@ local function try(before, after)
     old = old,
     new = new,
     cache = caches.new(),
-    mask = require "moonclave.cli.deploy.mask".OFF,
+    mask = require "moonclave.cli.deploy.report.mask".OFF,
   })
   local findings, blocking = {}, {}
   for i, one in ipairs(result.findings) do

@@ -1,6 +1,6 @@
--- What a deploy's report shows of values and messages (lua/moonclave/cli/deploy/mask.lua).
+-- What a deploy's report shows of values and messages (lua/moonclave/cli/deploy/report/mask.lua).
 local fsm = require "moonclave.fsmcore"
-local masks = require "moonclave.cli.deploy.mask"
+local masks = require "moonclave.cli.deploy.report.mask"
 local null = require "moonclave.channel".null
 
 local SOURCE = [[

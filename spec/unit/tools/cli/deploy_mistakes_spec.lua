@@ -2,7 +2,7 @@
 -- and the correct changes that look similar.
 local findings = require "moonclave.cli.deploy.findings"
 local fsm = require "moonclave.fsmcore"
-local inexact = require "moonclave.cli.deploy.inexact"
+local inexact = require "moonclave.cli.deploy.cluster.inexact"
 
 local APP = 'local fsm = require "moonclave.fsm" { version = %d }\n%s\n'
   .. "fsm.commands.use = fsm.commands.use or function() end\nreturn fsm"
@@ -42,7 +42,7 @@ local function deploy(before, after, version)
     entry = entry(3),
     about = {},
     config = {},
-    mask = require "moonclave.cli.deploy.mask".OFF,
+    mask = require "moonclave.cli.deploy.report.mask".OFF,
   }
   objections[#objections + 1] =
     findings.in_source(running, bundle, inexact.versions(old), inexact.versions(new))[1]

@@ -1,5 +1,5 @@
--- Many or large calls in the replay of recent queries (lua/moonclave/cli/deploy/queries.lua).
-local queries = require "moonclave.cli.deploy.queries"
+-- Many or large calls in the replay of recent queries (lua/moonclave/cli/deploy/calls/queries.lua).
+local queries = require "moonclave.cli.deploy.calls.queries"
 
 -- Tries each name `count` times on two machines whose queries are `run`.
 local function try(names, count, run)
@@ -17,7 +17,7 @@ local function try(names, count, run)
     cache = require("moonclave.cli.rows.cache").new(),
     rows = {},
   }
-  job.mask = require "moonclave.cli.deploy.mask".OFF
+  job.mask = require "moonclave.cli.deploy.report.mask".OFF
   return queries.try({ calls = calls, lacking = {} }, job, {})
 end
 

@@ -1,9 +1,9 @@
--- The comparison of two versions' replies (lua/moonclave/cli/deploy/replies.lua).
-local replies = require "moonclave.cli.deploy.replies"
-local masks = require "moonclave.cli.deploy.mask"
+-- The comparison of two versions' replies (lua/moonclave/cli/deploy/calls/replies.lua).
+local replies = require "moonclave.cli.deploy.calls.replies"
+local masks = require "moonclave.cli.deploy.report.mask"
 local null = require "moonclave.channel".null
 local object = require "moonclave.fsmcore".object
-local samples = require "moonclave.cli.deploy.sample"
+local samples = require "moonclave.cli.deploy.calls.sample"
 
 local function ok(value) return samples.reply("ok", value) end
 local function rejected(message, more)

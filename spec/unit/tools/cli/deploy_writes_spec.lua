@@ -1,11 +1,11 @@
 -- Which differences between two versions' writes the dry run of a deploy shows.
 local caches = require "moonclave.cli.rows.cache"
 local collections = require "moonclave.base.collections"
-local commands = require "moonclave.cli.deploy.commands"
+local commands = require "moonclave.cli.deploy.calls.commands"
 local fsm = require "moonclave.fsmcore"
-local limits = require "moonclave.cli.deploy.sample"
-local masks = require "moonclave.cli.deploy.mask"
-local writes = require "moonclave.cli.deploy.writes"
+local limits = require "moonclave.cli.deploy.calls.sample"
+local masks = require "moonclave.cli.deploy.report.mask"
+local writes = require "moonclave.cli.deploy.calls.writes"
 
 local APP = [[
 local fsm = { version = 1, commands = {}, sql = { tables = {} } }

@@ -1,7 +1,7 @@
 -- The lines that `deploy --diff` prints, and those that the report counts.
 local depth = require "support.depth"
-local diff = require "moonclave.cli.deploy.diff"
-local files = require "moonclave.cli.deploy.files"
+local diff = require "moonclave.cli.deploy.report.diff"
+local files = require "moonclave.cli.deploy.report.files"
 local listing = require "moonclave.cli.listing"
 
 local function random_lines()

@@ -3,7 +3,7 @@ local bounded = require "moonclave.cli.check.bounded"
 local fields = require "moonclave.kit.sim.fields"
 local fsm = require "moonclave.fsmcore"
 local gate = require "moonclave.cli.check.gate"
-local replay = require "moonclave.cli.check.replay"
+local replay = require "moonclave.cli.check.calls.replay"
 
 package.loaded["moonclave.library"] = {
   read = function(path)

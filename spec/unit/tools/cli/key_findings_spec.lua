@@ -1,7 +1,7 @@
 -- The findings of `moonclave check` about expiries, ranges and limits. In each app, a line that
 -- ends with the comment `--!` must be reported, and no other line.
 local analyser = require "moonclave.cli.check.analyser"
-local follow_paths = require "moonclave.cli.check.paths"
+local follow_paths = require "moonclave.cli.check.rules.paths"
 local fsm = require "moonclave.fsmcore"
 
 local HEAD =

@@ -1,5 +1,5 @@
 -- The declarations that the report of a deploy lists as narrowed.
-local narrowing = require "moonclave.cli.deploy.narrowing"
+local narrowing = require "moonclave.cli.deploy.report.narrowing"
 local types = require "moonclave.sandbox.types"
 
 local function texts(before, after)

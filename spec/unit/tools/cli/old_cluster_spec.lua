@@ -1,6 +1,6 @@
 -- The commands that change a cluster's data or keep its log reject a release that is too old.
 local channel = require "moonclave.channel"
-local levels = require "moonclave.cli.deploy.level"
+local levels = require "moonclave.cli.deploy.cluster.level"
 
 local ADVICE =
   "nothing was sent: the cluster runs 1.0.0%-rc1, which is too old .* use the release"

@@ -236,6 +236,7 @@ it("an action or a secret counts only if it is code", function()
     ["actions.lua"] = "return { ship = print }",
   }
   assert.same({ "mail", "ship" }, collections.keys(actions.defined(files)))
-  local secrets = require "moonclave.cli.check.loading".listed_secrets((fsm.bundle(files)))
+  local secrets =
+    require "moonclave.cli.check.bundle.loading".listed_secrets((fsm.bundle(files)))
   assert.same({ "KEY", "NEW" }, secrets)
 end)

@@ -299,7 +299,7 @@ describe("the check of a node that lags behind the leader", function()
 end)
 
 describe("a dry run at a new level that is not possible", function()
-  local OFF = require "moonclave.cli.deploy.mask".OFF
+  local OFF = require "moonclave.cli.deploy.report.mask".OFF
   local trial = require "moonclave.cli.upgrade.trial"
 
   it("is a problem if this program lacks one of the two levels", function()

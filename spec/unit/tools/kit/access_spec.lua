@@ -5,7 +5,7 @@ local analyser = require "moonclave.cli.check.analyser"
 local fsmcore = require "moonclave.fsmcore"
 local gate = require "moonclave.cli.check.gate"
 local shell = require "support.shell"
-local shown = require "moonclave.cli.check.access"
+local shown = require "moonclave.cli.check.bundle.access"
 local sim = require "moonclave.sim"
 
 local function named(...) return { callers = { ... } } end

@@ -1,6 +1,6 @@
 -- An app's files as editors and other systems save them.
 local fsm = require "moonclave.fsmcore"
-local list_left_out = require "moonclave.cli.check.left_out"
+local list_left_out = require "moonclave.cli.check.bundle.left_out"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 

@@ -1,7 +1,7 @@
 -- Finds the mistakes that concern a file as a whole.
 local names = require "moonclave.base.names"
 local parser = require "moonclave.kit.source.parser"
-local policy = require "moonclave.cli.check.policy"
+local policy = require "moonclave.cli.check.bundle.policy"
 local reporter = require "moonclave.cli.check.reporter"
 local tree = require "moonclave.kit.source.tree"
 

@@ -4,10 +4,10 @@
 -- Only the sandbox runs the app's code here. sim.lua and the simulated workers of modules stay out,
 -- because they run with the operator's rights, and workers run the actions of api.lua. Nor does the
 -- cluster keep a sim.lua, so the running version could not be tried in the same way.
-local failing = require "moonclave.cli.check.failing"
+local failing = require "moonclave.cli.check.calls.failing"
 local fields = require "moonclave.kit.sim.fields"
 local modules = require "moonclave.kit.sim.modules"
-local replay = require "moonclave.cli.check.replay"
+local replay = require "moonclave.cli.check.calls.replay"
 
 local ENTRIES_MIN, ENTRIES_PER_NAME, ENTRIES_MAX = 200, 15, 1000
 local NAME_STEPS = 2000000 -- A name is no longer called once its calls have taken this many steps.

@@ -4,14 +4,14 @@
 -- sandbox.
 local apps = require "moonclave.kit.sim.app"
 local collections = require "moonclave.base.collections"
-local failing = require "moonclave.cli.check.failing"
+local failing = require "moonclave.cli.check.calls.failing"
 local fields = require "moonclave.kit.sim.fields"
 local finding_of = require "moonclave.cli.check.reporter".of_error
 local fsm = require "moonclave.fsmcore"
-local health = require "moonclave.cli.check.health"
-local replay = require "moonclave.cli.check.replay"
+local health = require "moonclave.cli.check.calls.health"
+local replay = require "moonclave.cli.check.calls.replay"
 local tallies = require "moonclave.kit.sim.tally"
-local warnings = require "moonclave.cli.check.warnings"
+local warnings = require "moonclave.cli.check.calls.warnings"
 
 -- A brief check ends when this stage has played so many entries, and has taken so many steps.
 local BRIEF_ENTRIES, BRIEF_STEPS = 200, 2000000

@@ -1,4 +1,4 @@
-local masks = require "moonclave.cli.deploy.mask"
+local masks = require "moonclave.cli.deploy.report.mask"
 
 return {
   summary = "find out whether this program can take over a running cluster",

@@ -1,0 +1,105 @@
+-- Checks the new version's invariants after the migration, and again after the repeated commands
+-- and timers. A machine cannot run a SELECT, so its changes are made in a copy of the SQL tables.
+--
+-- An invariant stops the deploy only if it would hold with the running version. Otherwise the
+-- deploy may be the repair, or may only be the first to declare it.
+local collections = require "moonclave.base.collections"
+local differences = require "moonclave.cli.differences"
+local invariants = require "moonclave.node.invariants"
+local records = require "moonclave.cli.sql".records
+local temporary_rows = require "moonclave.cli.backups.rows"
+
+local M = {}
+
+M.STEPS_MAX = 200000000 -- of SQLite, for each SELECT; enough for a few million rows
+
+local UNCHECKED = "the dry run has not checked the invariant %s: %s"
+local BROKEN = "the invariant %s is broken after %s, first by %s: "
+local IS_NEW = "it holds with the running version, so correct the code or the invariant"
+local IS_OLD = "this may not be due to the new version, so it does not stop the deploy"
+
+---Runs invariants on a copy of the tables in `rows` (../../backups/rows.lua), or else on empty
+---tables, after `changes` from machine:kept_changes. Returns the results of invariants.run by name.
+---@param list invariants.Invariant[]
+---@param changes string
+---@param rows? table
+---@return table<string, invariants.Finding>
+function M.run(list, changes, rows)
+  if not list[1] then return {} end
+  local copy <close>, found = temporary_rows.new("-", rows and rows.paths), {}
+  copy:derive(rows, changes)
+  copy.steps_max = M.STEPS_MAX
+  for _, invariant in ipairs(list) do
+    found[invariant.name] = invariants.run(invariant, function(statement)
+      local result, code, message = copy:select(statement)
+      return result and records(result), { code = code, message = message }
+    end)
+  end
+  return found
+end
+
+-- Returns true unless a broken invariant may be broken with the running version too, after its
+-- `changes`, or reads a column that a fill has yet to write.
+local function is_new(job, invariant, changes)
+  for path in pairs(job.new:fills()) do
+    if invariant.sql:lower():find("%f[%w_]" .. path:match "[^.]*$" .. "%f[^%w_]") then
+      return false
+    end
+  end
+
+  -- The new statement may need the new version's tables.
+  local name = invariant.name
+  for _, sql in ipairs { invariant.sql, job.running[name] } do
+    local found = M.run({ { name = name, sql = sql } }, changes, job.rows)[name]
+    if not (found and found.error) or found.error.code == "timeout" then return not found end
+  end
+  return true
+end
+
+---Returns the texts of the `objections` and `warnings`. Without `job.rows`, the result has
+---`needs_copy` if there is anything to check.
+---@param job { old: any, new: any, mask: deploy.mask, rows: table?, running: table? }
+---@param migrated string The kept changes of the new version before the commands.
+---@return { objections: string[], warnings: string[], needs_copy: boolean? }
+function M.check(job, migrated)
+  local result, old, new = { objections = {}, warnings = {} }, job.old, job.new
+  local function add(list, text, ...) table.insert(result[list], text:format(...)) end
+  job.running = (old:sql() or {}).invariants or {}
+  local stages = {
+    { "the migration", migrated, "" },
+    { "the repeated commands", new:kept_changes(), old:kept_changes() },
+  }
+
+  -- The same statement has the same result on the same rows.
+  local list = collections.filter(
+    invariants.of(new),
+    function(one) return job.running[one.name] ~= one.sql or stages[2][2] ~= stages[2][3] end
+  )
+  if list[1] and not job.rows then
+    result.needs_copy = true
+    local names = table.concat(collections.pluck(list, "name"), ", ")
+    add("warnings", UNCHECKED, names, "the SQL tables are too large, or could not be copied")
+    return result
+  end
+
+  for _, stage in ipairs(stages) do
+    local when, changes, old_changes = table.unpack(stage)
+    local found = M.run(list, changes, job.rows)
+    for _, one in ipairs(list) do
+      local finding = found[one.name] or {}
+      if finding.error then
+        add("warnings", UNCHECKED, one.name, job.mask:text(finding.error.message))
+      elseif finding.rows then
+        local shown = job.mask:differences { { path = {}, after = finding.rows[1] } }
+        local row = differences.cut(differences.texts(shown)[1].after)
+        local stops = is_new(job, one, old_changes)
+        local text = BROKEN .. (stops and IS_NEW or IS_OLD)
+        add(stops and "objections" or "warnings", text, one.name, when, row)
+      end
+    end
+    list = collections.filter(list, function(one) return not found[one.name] end)
+  end
+  return result
+end
+
+return M
