@@ -691,7 +691,7 @@ local function expected_errors_of(app, mounts)
   return names
 end
 
--- ---- fsm.sql and fsm.invariants ----
+-- ---- fsm.sql ----
 
 -- Returns true if `sql` declares nothing. Mistakes in it are left to sandbox/schema.lua.
 local function is_empty_sql(sql)
@@ -713,15 +713,6 @@ local function check_replacement(old, new)
           .. "add each entry by itself, as in fsm.sql.%s.NAME = ..."
         error(message:format(field, name, field), 3)
       end
-    end
-  end
-end
-
-local function check_invariants(old, new)
-  if type(new) ~= "table" then error("fsm.invariants must be a table of SELECTs", 3) end
-  for name, statement in pairs(old) do
-    if new[name] ~= statement then
-      error(("this assignment would discard fsm.invariants.%s"):format(name), 3)
     end
   end
 end
@@ -866,13 +857,14 @@ end
 
 -- ---- fsm.declare ----
 
-local function check_declare(old, new)
-  if type(new) ~= "table" then error("fsm.declare must be a table", 3) end
+-- Raises an error at the assignment if replacing fsm.declare or fsm.invariants would lose an entry.
+local function check_entries(field, old, new)
+  if type(new) ~= "table" then error(("fsm.%s must be a table"):format(field), 3) end
   for name, entry in pairs(old) do
     if new[name] ~= entry then
-      local message = "this assignment would discard fsm.declare.%s: move it above the other "
-        .. "declarations, or write fsm.declare.NAME = { ... } for each name"
-      error(message:format(name), 3)
+      local message = "this assignment would discard fsm.%s.%s: move it above the other "
+        .. "declarations, or write fsm.%s.NAME = ... for each name"
+      error(message:format(field, name, field), 3)
     end
   end
 end
@@ -1005,21 +997,21 @@ return function(app)
   local inherited = { use = use, feed = feed, sql = app.sql or { tables = {}, queries = {} } }
   local metatable = { __index = setmetatable(inherited, { __index = calls }) }
   local declarations = app.declare or {}
-  check_declare({}, declarations)
+  check_entries("declare", {}, declarations)
   inherited.declare, app.declare, app.sql = guarded(declarations), nil, nil
   inherited.invariants, app.invariants = app.invariants or {}, nil
-  check_invariants({}, inherited.invariants)
+  check_entries("invariants", {}, inherited.invariants)
   function metatable.__newindex(_, field, value)
     if field == "sql" then
       check_replacement(inherited.sql, value)
       inherited.sql = value
     elseif field == "invariants" then
-      check_invariants(inherited.invariants, value)
+      check_entries(field, inherited.invariants, value)
       inherited.invariants = value
     elseif field ~= "declare" then
       rawset(app, field, value)
     elseif value ~= inherited.declare then
-      check_declare(declarations, value)
+      check_entries(field, declarations, value)
       declarations, inherited.declare = value, guarded(value)
     end
   end

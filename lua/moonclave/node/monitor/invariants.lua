@@ -129,7 +129,7 @@ function tracker:step(sample)
   return step
 end
 
----Takes the note of another member. A malformed result raises an error here, and not in a report.
+---Takes the note of another member.
 ---@param note table
 function tracker:receive(note)
   if note.app_index ~= self.app_index then return end
@@ -138,13 +138,7 @@ function tracker:receive(note)
   for name, result in pairs(note.invariants) do
     local one = self.all[name]
     if one and (result.index >= one.result.index or yields and result.index > 0) then
-      one.result = {
-        index = result.index,
-        rows = result.rows and result.rows | 0,
-        error = result.error and tostring(result.error),
-        is_slow = result.is_slow,
-        waited_ms = result.waited_ms | 0,
-      }
+      one.result = result
     end
   end
 end
