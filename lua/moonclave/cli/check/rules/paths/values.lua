@@ -34,7 +34,7 @@ end
 function M.formula(kind, ...)
   local text = kind .. (" %p"):rep(select("#", ...)):format(...)
   local found, depth = known[text] or { kind = kind, ... }, 0
-  for _, operand in ipairs(found) do
+  for _, operand in ipairs { ... } do
     depth = math.max(depth, operand.depth or 0)
   end
   found.depth = depth + 1
