@@ -36,6 +36,7 @@ local STAGES = {
 ---@field is_brief? boolean  that stage may stop before `entries`
 ---@field scenario_path? string  the sim.lua for that stage
 ---@field in_source? moonclave.cli.check.finding[]  set by the first stage
+---@field overflows? table<string, string>  those of the made-up calls
 ---@field replay? moonclave.cli.check.replay  set by the stages that make calls
 
 ---Returns the findings of all stages, with the sandbox's warnings among them.

@@ -16,9 +16,11 @@ local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 local gate = require "moonclave.cli.check.gate"
 local lookups = require "moonclave.cli.rows.lookups"
+local made_up = require "moonclave.cli.check.stages.made_up"
 local masks = require "moonclave.cli.deploy.report.mask"
 local modules = require "moonclave.cli.stored.modules"
 local plural = require "moonclave.base.format".plural
+local queries = require "moonclave.cli.deploy.calls.queries"
 local reviews = require "moonclave.cli.deploy.trial.reviews"
 local row_caches = require "moonclave.cli.rows.cache"
 local rows = require "moonclave.cli.deploy.trial.rows"
@@ -29,6 +31,8 @@ local timers = require "moonclave.cli.deploy.calls.timers"
 local trials = require "moonclave.cli.deploy.trial"
 
 local M = {}
+
+local CHECKED_INTEGERS_LEVEL = 8
 
 local function new_result() return { problems = {}, warnings = {}, not_covered = {} } end
 
@@ -93,7 +97,7 @@ end
 
 -- ---- what the new level rejects ----
 
--- The calls that are tried may not reach such a range, and no query is among them.
+-- The calls that are tried may not reach such a range.
 local function check_ranges(job)
   if job.about.level >= analyser.RANGES_LEVEL or job.level < analyser.RANGES_LEVEL then
     return
@@ -101,6 +105,33 @@ local function check_ranges(job)
   local app = { machine = job.old, files = fsm.files(job.app.bundle), with_libraries = true }
   for _, one in ipairs(analyser.apply(app, "ranges")) do
     add(job, "problems", "%s:%d would fail: %s", one.file, one.line, one.text)
+  end
+end
+
+-- A hash overflows with any input, but the recent calls may not include it. Made-up numbers are so
+-- small that other code does not overflow.
+local function check_overflows(job)
+  if job.about.level >= CHECKED_INTEGERS_LEVEL or job.level < CHECKED_INTEGERS_LEVEL then
+    return
+  end
+  local app = {
+    bundle = job.app.bundle,
+    files = fsm.files(job.app.bundle),
+    machine = job.old,
+    config = job.app.config,
+    settings = job.about.settings,
+    level = job.level,
+    is_alone = true,
+  }
+  made_up(app, {})
+  for _, name in ipairs(collections.keys(app.overflows or {})) do
+    add(
+      job,
+      "problems",
+      "%s fails with made-up arguments: %s",
+      name,
+      job.mask:text(app.overflows[name])
+    )
   end
 end
 
@@ -214,19 +245,17 @@ local function note_skipped(job, tried, noun)
   end
 end
 
-local function compare_commands(job, new)
-  local tried = commands.try(trials.calls_of(job.log, job.entry), {
-    old = job.old,
-    new = new,
-    cache = job.cache,
-    mask = job.mask,
-  })
+-- Tries the recent queries, and then the recent commands.
+local function compare_calls(job, new)
+  local pair = { old = job.old, new = new, cache = job.cache, mask = job.mask, rows = {} }
+  local asked = job.samples and queries.try(job.samples, pair, job.entry) or { findings = {} }
+  local tried = commands.try(trials.calls_of(job.log, job.entry), pair)
   local blocks = collections.set(commands.blocking(tried))
-  for _, one in ipairs(tried.findings) do
+  for _, one in ipairs(collections.append(asked.findings, tried.findings)) do
     if one.kind == "breaks" or one.kind == "rejects" then
       add(
         job,
-        blocks[one] and "problems" or "warnings",
+        (one.blocks or blocks[one]) and "problems" or "warnings",
         "%s %s in %d of %d calls that were tried, where it succeeds at level %d: %s",
         one.name,
         one.kind == "breaks" and "fails" or "is rejected",
@@ -245,7 +274,7 @@ local function compare_runs(job)
   local old, new = job.old, assert(copy_at(job, job.level))
   trials.reserve_ids(job.entry, new)
   local chosen = timers.choose(old, new)
-  compare_commands(job, new)
+  compare_calls(job, new)
 
   local tried = timers.try(old, new, job.entry, job.cache, chosen)
   for _, one in ipairs(tried.failing) do
@@ -264,8 +293,9 @@ end
 
 -- ---- the whole dry run ----
 
--- `job` has the `reader` and `about` of a backup, the new `level`, the `log` of recent commands, a
--- `cache` of rows, a `mask` (../deploy/report/mask.lua), and the `result` to fill.
+-- `job` has the `reader` and `about` of a backup, the new `level`, the `log` of recent commands,
+-- perhaps `samples` of queries, a `cache` of rows, a `mask` (../deploy/report/mask.lua), and the
+-- `result` to fill.
 local function compare(job)
   local about = job.about
   job.app, job.reviewed = job.reader:system(), {}
@@ -287,6 +317,7 @@ local function compare(job)
 
   if not compare_declarations(job) then return end
   check_ranges(job)
+  check_overflows(job)
   compare_columns(job)
   compare_reviews(job)
   if job.tries_deploy then try_deploy(job) end
@@ -318,7 +349,7 @@ local function run(level, mask, prepare)
 end
 
 ---Tries the app of a cluster that runs `level` at the level `target`, with its open workflows,
----pending timers and recent commands. Returns a result. `timeout` is nil, or the seconds for each
+---pending timers and recent calls. Returns a result. `timeout` is nil, or the seconds for each
 ---read. With `tries_deploy`, it also returns the texts of what would stop the app's next deploy.
 function M.of_cluster(cluster, level, target, mask, timeout, tries_deploy)
   return run(target, mask, function(job)
@@ -332,7 +363,7 @@ function M.of_cluster(cluster, level, target, mask, timeout, tries_deploy)
     if job.about.level ~= level then
       fail("conflict", "the level has just changed: try again")
     end
-    job.log = node:rpc "log/commands"
+    job.log, job.samples = node:rpc "log/commands", queries.fetch(node, node:rpc "status")
     job.cache = row_caches.new(lookups.on_cluster(node, { timeout = timeout }))
   end)
 end

@@ -269,6 +269,57 @@ describe("the dry run at a new level", function()
     check(must(1, c, "restore", backup, "--yes"):match "nothing was sent.*")
   end)
 
+  cluster.it(
+    "stops for integers that overflow, until their file says that they wrap",
+    function()
+      local c <close> = cluster.new { nodes = 1, app = false, flags = { "--initial-level=7" } }
+      local hash = [[return function(text)
+      local hash = 0xcbf29ce484222325
+      for i = 1, #text do hash = (hash ~ text:byte(i)) * 0x100000001b3 end
+      return hash
+    end]]
+      c.app = c.folder .. "/app"
+      shell.write_files(c.app, {
+        ["hash.lua"] = hash,
+        ["fsm.lua"] = [[
+local fsm, hash = require "moonclave.fsm" { version = 1 }, require "hash"
+fsm.declare.unused = { arguments = { text = "string" } }
+function fsm.commands.unused(state, args) state.sum = hash(args.text) end
+fsm.declare.used = { arguments = { id = "string" } }
+function fsm.commands.used(_, args) return args.id == "command" and hash(args.id) end
+fsm.declare.asked = { arguments = { id = "string" } }
+function fsm.queries.asked(_, args) return args.id == "query" and hash(args.id) end
+fsm.declare.buy = { arguments = { price = "integer", count = "integer" } }
+function fsm.commands.buy(_, args) return args.price * args.count end
+return fsm]],
+      })
+      c:start()
+      local function used()
+        return c:http("n1", "POST", "/v1/command/used", '{"id":"command"}').body
+      end
+      local before = used()
+      assert.equal(200, c:http("n1", "GET", "/v1/query/asked?id=query").status)
+
+      for _, text in ipairs {
+        must(1, c, "upgrade", "check"),
+        must(1, c, "upgrade", "finalize", "--yes"),
+      } do
+        for _, name in ipairs { "unused fails with made%-up", " used fails in", "asked fails in" } do
+          assert.matches(name .. "[^\n]*hash.lua:3: integer overflow", text)
+        end
+        assert.not_matches("buy fails", text)
+      end
+      assert.equal(7, level_of(c))
+
+      shell.write_files(c.app, { ["hash.lua"] = "-- integers: wrap\n" .. hash })
+      must(0, c, "deploy", c.app, "--yes")
+      must(0, c, "upgrade", "finalize", "--yes")
+      assert.equal(before, used())
+      shell.write_files(c.app, { ["hash.lua"] = hash })
+      assert.matches("integer overflow", must(1, c, "deploy", c.app, "--yes"))
+    end
+  )
+
   cluster.it("uses the level that a restore gives to a cluster without an app", function()
     local c <close> = started "workflow"
     local backup = backup_of(c)

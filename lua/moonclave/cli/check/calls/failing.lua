@@ -192,7 +192,7 @@ function M.check(run, app, findings)
     if text:find "^a query cannot " or text:find "a function is not plain data$" then
       return true
     end
-    if calls_nothing(text) then return true end
+    if calls_nothing(text) or text:find "^integer overflow" then return true end
     if not definition then return false end
 
     if only_raises(definition) or misspells_sql(definition, text) then return true end

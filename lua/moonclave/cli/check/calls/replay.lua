@@ -19,6 +19,7 @@ local values = require "moonclave.kit.linearizable.values"
 ---@field steps integer  the work so far
 ---@field tally table<string, moonclave.sim.tried>
 ---@field failures table<string, string>  the errors that commands have raised, by their names
+---@field overflows table<string, string>  the overflows of calls without a made-up time, by name
 ---@field divergence? string  the first difference between the machines
 ---@field results? moonclave.cli.check.json_types  gets every result
 ---@field unhealthy? table  the failures of the health functions, as in health.lua
@@ -188,8 +189,11 @@ local function call_one(self, list, run)
   local call, request, times = draw(self, list)
   local steps, code, reply = run(self, call, request, times)
   local overruns = request.overruns
-  if code == "timeout" or code == "command_failed" and reply.message:find "_steps_max%)" then
+  local failure = code == "command_failed" and reply.message or ""
+  if code == "timeout" or failure:find "_steps_max%)" then
     overruns[times] = (overruns[times] or 0) + 1
+  elseif times == "" and failure:find ": integer overflow" then
+    self.overflows[call.name] = failure
   end
   request.steps_left = request.steps_left - steps
   if request.steps_left <= 0 or overruns[times] == OVERRUNS_MAX then
@@ -286,6 +290,7 @@ function M.new(app, is_watched)
     restore_at = RESTORE_EVERY_MIN,
     tally = {},
     failures = {},
+    overflows = {},
   }, M)
   if is_watched then
     self.results, self.unhealthy = json_types.new(plain:names().declare), {}

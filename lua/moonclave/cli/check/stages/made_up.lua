@@ -57,5 +57,5 @@ return function(app, findings)
   end)
   if not has_run then return end
   failing.check(run, app, findings)
-  app.replay = is_continued and run or nil
+  app.replay, app.overflows = is_continued and run or nil, run.overflows
 end

@@ -54,12 +54,13 @@ end
 
 ---Fetches the samples of all members. Returns { cluster, calls, lacking, has_new_api }, where
 ---`lacking` has { nodes, why } for the members that have sent none. ../report/init.lua describes
----`found`, whose status must be that of the node in `cluster`.
+---`found`.
 ---@param cluster table
----@param found table
+---@param status table  that of the node in `cluster`
+---@param found? table  unless the app stays the same
 ---@return table
-function M.fetch(cluster, found)
-  local ids, responses = ask_members(cluster, found.status)
+function M.fetch(cluster, status, found)
+  local ids, responses = ask_members(cluster, status)
   local calls, by_body, nodes = {}, {}, {}
   for i, response in ipairs(responses) do
     local why = why_none(response)
@@ -84,7 +85,7 @@ function M.fetch(cluster, found)
     cluster = cluster,
     calls = calls,
     lacking = lacking,
-    has_new_api = changes_api(found),
+    has_new_api = found and changes_api(found),
   }
 end
 
