@@ -106,6 +106,8 @@ fsm.sql = {
   },
 }
 
+fsm.invariants.drafts = "SELECT id FROM notes WHERE draft NOT IN (SELECT id FROM notes);"
+
 fsm.feed("tag_changes", {
   table = "tags",
   columns = "id",
