@@ -29,9 +29,9 @@ M.__index = M
 
 -- The number of clients that take turns, unless sim.lua sets it.
 local CLIENTS = 3
--- The number of entries between two restores is random within this range. Later they become rarer,
--- because each one loads the app, and copies a state that keeps growing.
-local RESTORE_EVERY_MIN, RESTORE_EVERY_MAX = 3, 20
+-- The number of entries between two restores is random within this range. Each one loads the app
+-- and copies its state, so it is left out unless the log has grown by a factor since the last one.
+local RESTORE_EVERY_MIN, RESTORE_EVERY_MAX, RESTORE_GROWTH = 3, 20, 1.4
 -- The clock occasionally advances by a day, so that distant timers also run.
 local PAUSE_EVERY, PAUSE_MS = 100, 86400000
 -- The pause is left out while timers catch up with the clock at this rate, as it would be slow.
@@ -251,20 +251,19 @@ local function after_command(self)
     charge(self, self.asked, 1)
   end
 
-  if entry.index == self.pause_at then
+  if entry.index + 1 == self.pause_at then
     local copy <close> = restored(app, self.moved, entry)
     local is_slow = catches_up(copy, entry) -- So is this probe, which then becomes rarer.
-    self.pause_at = entry.index + (is_slow and 3 * entry.index or PAUSE_EVERY)
+    self.pause_at = is_slow and 4 * self.pause_at or self.pause_at + PAUSE_EVERY
     self.paused_ms = self.paused_ms + (is_slow and 0 or PAUSE_MS)
   end
-  if entry.index >= self.restore_at then
-    if not app.is_alone then
-      local previous <close> = self.moved
-      self.moved = restored(app, previous, entry)
-    end
-    local every_max = math.max(RESTORE_EVERY_MAX, entry.index)
-    self.restore_at = entry.index + self.random(RESTORE_EVERY_MIN, every_max)
-    self.steps = self.steps + self.plain:state_bytes()
+  if entry.index < self.restore_at then return end
+  self.restore_at = entry.index + self.random(RESTORE_EVERY_MIN, RESTORE_EVERY_MAX)
+  if entry.index < RESTORE_GROWTH * self.restored_at then return end
+  self.restored_at, self.steps = entry.index, self.steps + self.plain:state_bytes()
+  if not app.is_alone then
+    local previous <close> = self.moved
+    self.moved = restored(app, previous, entry)
   end
 end
 
@@ -288,6 +287,7 @@ function M.new(app, is_watched)
     paused_ms = 0,
     pause_at = PAUSE_EVERY,
     restore_at = RESTORE_EVERY_MIN,
+    restored_at = 0,
     tally = {},
     failures = {},
     overflows = {},
