@@ -51,7 +51,7 @@ static const char common[] =
     "local function convert(state, from, to)\n"
     "  assert((state.form or 1) == from, 'the state has the form of another version')\n"
     "  for _, register in pairs(state.registers) do register.form = to end\n"
-    "  state.form, state.migrations = to, (state.migrations or 0) * 31 + from\n"
+    "  state.form, state.migrations = to, ((state.migrations or 0) * 31 + from) % 1000003\n"
     "  return state\n"
     "end\n"
     "fsm.rollback = {}\n"
