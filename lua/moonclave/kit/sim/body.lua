@@ -1,61 +1,19 @@
 -- Describes the msgpack body of a request or reply in one short line of valid UTF-8, such as
 -- `put key=a value=1`.
+local core = require "moonclave.simcore"
+local values = require "moonclave.kit.linearizable.values"
+
 local M = {}
 
 local LINE_MAX, STRING_MAX, DEPTH_MAX = 240, 80, 4 -- the first two are bytes
 local DEFAULT_CALLER = "write.test"
 local MORE = "\u{2026}"
+local OBJECT = getmetatable(core.object {})
 
--- Indexed by the first byte of a value: the string.unpack format of a number, or of the length of a
--- string, an array or a map.
-local NUMBERS = {
-  [0xca] = ">f",
-  [0xcb] = ">d",
-  [0xcc] = ">I1",
-  [0xcd] = ">I2",
-  [0xce] = ">I4",
-  [0xcf] = ">I8",
-  [0xd0] = ">i1",
-  [0xd1] = ">i2",
-  [0xd2] = ">i4",
-  [0xd3] = ">i8",
-}
-local STRINGS = {
-  [0xc4] = ">s1",
-  [0xc5] = ">s2",
-  [0xc6] = ">s4",
-  [0xd9] = ">s1",
-  [0xda] = ">s2",
-  [0xdb] = ">s4",
-}
-local LISTS = { [0xdc] = ">I2", [0xdd] = ">I4", [0xde] = ">I2", [0xdf] = ">I4" }
-local CONSTANTS = { [0xc0] = "nil", [0xc2] = "false", [0xc3] = "true" }
-
--- Returns the value at `at` and the position after it. An array or a map becomes a list, in which a
--- map's keys and values alternate, so that their order is kept. Raises if the bytes are malformed.
-local function decode(bytes, at)
-  local first = bytes:byte(at)
-  at = at + 1
-
-  if first < 0x80 or first >= 0xe0 then return string.unpack("i1", bytes, at - 1) end
-  if first >= 0xa0 and first < 0xc0 then
-    return string.unpack("c" .. first - 0xa0, bytes, at)
-  end
-  if NUMBERS[first] or STRINGS[first] then
-    return string.unpack(NUMBERS[first] or STRINGS[first], bytes, at)
-  end
-  if CONSTANTS[first] then return { constant = CONSTANTS[first] }, at end
-
-  local count = first & 15
-  if first >= 0xa0 then
-    count, at = string.unpack(LISTS[first], bytes, at)
-  end
-
-  local list = { map = first < 0x90 or first >= 0xde }
-  for i = 1, list.map and 2 * count or count do
-    list[i], at = decode(bytes, at)
-  end
-  return list, at
+-- A decoded map has the metatable if it could be taken for a list.
+local function is_map(value)
+  return getmetatable(value) == OBJECT
+    or type(value) == "table" and #values.keys(value) > #value
 end
 
 local function hex(char) return ("\\x%02x"):format(char:byte()) end
@@ -78,20 +36,24 @@ local function append(line, value, depth)
   if type(value) == "number" then
     return line .. (math.type(value) == "float" and "%.14g" or "%d"):format(value)
   end
-  if value.constant then return line .. value.constant end
-  local brackets = not value.map and "[]" or depth > 0 and "{}" or ""
+  if type(value) ~= "table" then
+    return line .. (value == core.null and "nil" or tostring(value))
+  end
+
+  local brackets = not is_map(value) and "[]" or depth > 0 and "{}" or ""
   line = line .. brackets:sub(1, 1)
-  for i = 1, #value, value.map and 2 or 1 do
+  for i, key in ipairs(values.keys(value)) do
     if depth >= DEPTH_MAX or #line >= LINE_MAX then return line .. MORE .. brackets:sub(2) end
-    line = append(i > 1 and line .. " " or line, value[i], depth + 1)
-    if value.map then line = append(line .. "=", value[i + 1], depth + 1) end
+    if i > 1 then line = line .. " " end
+    if is_map(value) then line = append(line, key, depth + 1) .. "=" end
+    line = append(line, value[key], depth + 1)
   end
   return line .. brackets:sub(2)
 end
 
 -- Returns true for a user, or for a caller, which is "ROLE.NAME".
 local function is_sender(value)
-  return type(value) == "table" and value.map or type(value) == "string" and value:find "^%l+%."
+  return is_map(value) or type(value) == "string" and value:find "^%l+%."
 end
 
 ---Returns the description. An array [name, arguments] is shown as a call. Long text is truncated,
@@ -100,10 +62,10 @@ end
 ---@return string
 function M.text(bytes)
   if bytes == "" then return "" end
-  local ok, value = pcall(decode, bytes, 1)
+  local ok, value = pcall(core.unpack, bytes)
   if not ok then return "?" end
   local is_call = type(value) == "table"
-    and not value.map
+    and not is_map(value)
     and type(value[1]) == "string"
     and (#value <= 2 or #value <= 4 and is_sender(value[3]))
   if not is_call then return append("", value, 0) end
