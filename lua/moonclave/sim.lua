@@ -50,7 +50,7 @@ M.crypto = require "moonclave.kit.sim.crypto"
 ---@field ok boolean
 ---@field cut boolean         ended by options.steps
 ---@field violation? { invariant: string, detail: string, time_us: integer, step: integer, index: integer? }
----  `index` is that of the command on which nodes disagree
+---  `index` is that of the command at fault, if it is known
 ---@field seed integer
 ---@field nodes integer
 ---@field steps integer       raft_step calls

@@ -114,9 +114,10 @@ describe("moonclave sim", function()
     } do
       local app <close> =
         app_with { ["sim.lua"] = ("return { membership = { %s } }"):format(fields) }
-      local code, _, complaint = shell.moonclave { "sim", app.path, "--jobs=1" }
+      local code, report, complaint =
+        shell.moonclave { "sim", app.path, "--jobs=1", "--shrink-seconds=0" }
       assert.equal(1, code)
-      assert.matches(text, complaint, 1, true)
+      assert.matches(text, report .. complaint, 1, true)
     end
   end)
 end)

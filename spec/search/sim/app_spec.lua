@@ -196,17 +196,20 @@ return {
     assert.matches("replay: ", text)
   end)
 
-  it("calls an app without a sim.lua with made-up arguments, and accepts its errors", function()
-    local folder = app { ["fsm.lua"] = read "examples/kv/fsm.lua" }
-    local seeds = depth(2, 10)
-    local code, text = run(folder .. " --seeds " .. seeds)
-    assert.equal(0, code, text)
-    assert.matches(("sim: %d seeds, 0 violations, "):format(seeds), text, 1, true)
-    code, text = run("examples/counter.lua --seeds " .. seeds)
-    assert.equal(0, code, text)
-    local requests = math.tointeger(text:match "(%d+) requests")
-    assert.is_true(requests > 100, text)
-  end)
+  it(
+    "calls an app without a sim.lua with made-up arguments, and accepts its rejections",
+    function()
+      local folder = app { ["fsm.lua"] = read "examples/kv/fsm.lua" }
+      local seeds = depth(2, 10)
+      local code, text = run(folder .. " --seeds " .. seeds)
+      assert.equal(0, code, text)
+      assert.matches(("sim: %d seeds, 0 violations, "):format(seeds), text, 1, true)
+      code, text = run("examples/counter.lua --seeds " .. seeds)
+      assert.equal(0, code, text)
+      local requests = math.tointeger(text:match "(%d+) requests")
+      assert.is_true(requests > 100, text)
+    end
+  )
 
   it("finds replicas that disagree in an app without a sim.lua #extra", function()
     local folder = app {
@@ -268,23 +271,6 @@ describe("a sim.lua", function()
     },
     { "return { settings = { nodes = 9 } }", "sim.lua: settings.nodes: 1 to 7" },
     { "error 'at once'", "sim.lua:1: at once" },
-    {
-      "return { commands = { put = function(random)\n  return random.nothing.at_all end } }",
-      "sim.lua:2: attempt to index a nil value",
-    },
-    {
-      "return { commands = { put = function() return { key = print } end } }",
-      "a function is not plain data",
-    },
-    {
-      "return { model = { step = function(state, operation)\n  error 'in the model' end } }",
-      "sim.lua:2: in the model",
-    },
-    {
-      "return { invariants = { fine = function(state)\n"
-        .. "  return state.no.such end }, settings = { state_every = 1 } }",
-      "sim.lua:2: attempt to index a nil value",
-    },
     { "return { commands = {} }", "the app has no commands and no queries to call" },
   }
 

@@ -308,8 +308,41 @@ local function hostile_app()
   return folder
 end
 
+-- Runs a copy of the key-value example whose `append` prepends. The record is much shorter than the
+-- rest of the run after the wrong response.
+local function failing_model(folder, options)
+  local right = '(item and item.value or "") .. command.value'
+  local source, changes = shell.read("examples/kv/fsm.lua"):gsub(
+    right:gsub("%p", "%%%0"),
+    'command.value .. (item and item.value or "")'
+  )
+  assert.equal(1, changes)
+  shell.write(folder .. "/fsm.lua", source)
+  shell.write(folder .. "/sim.lua", shell.read "examples/kv/sim.lua")
+  options.app, options.seed, options.record_rows = folder, 3, 400
+  options.replay = "nodes=1 clients=2 us=6000000 faults=none"
+  return sim.run(options)
+end
+
 describe("the page of a run", function()
   local result = sim.run { seed = 6, record = true }
+
+  it("has the moment of a wrong response, although the run went on for long", function()
+    local folder <close> = shell.folder()
+    local run = failing_model(folder.path, { record = true })
+    local violation, found = run.violation, nil
+    assert.equal("model", violation.invariant)
+    assert.is_true(violation.time_us < run.virtual_us / 2)
+
+    local events = read(decode(run.record))
+    for i, event in ipairs(events) do
+      if event.kind == "violation" then found = i end
+    end
+    local at, before = events[found], events[found - 1]
+    assert.same({ violation.time_us, violation.step }, { at.at, at.step })
+    assert.same({ "settle", violation.request }, { before.kind, before.number })
+    assert.is_true(violation.step > 0)
+  end)
 
   it("can be made only from a result that has a record", function()
     assert.error_matches(
@@ -358,8 +391,7 @@ describe("the page of a run", function()
       title = "kv",
       replay = "moonclave sim examples/kv --seed 6",
       schedule = {
-        "n2 crashes",
-        { text = "n1 is cut off", step = 77 },
+        { text = "n2 crashes" },
         { text = "later", time_us = 5 },
       },
     })
@@ -370,7 +402,6 @@ describe("the page of a run", function()
     local about = decode(between(text, 'id="about">', "</script>"))
     assert.are.same({
       { text = "n2 crashes" },
-      { text = "n1 is cut off", step = 77 },
       { text = "later", time_us = 5 },
     }, about.schedule)
     assert.are.equal(4321, about.violation.step)
@@ -382,7 +413,8 @@ describe("the page of a run", function()
       bad[name] = value
     end
     bad.violation = { invariant = hostile, detail = hostile, time_us = 1, step = 1 }
-    local text = page.html(bad, { title = hostile, replay = hostile, schedule = { hostile } })
+    local text =
+      page.html(bad, { title = hostile, replay = hostile, schedule = { { text = hostile } } })
     assert.are.equal(3, select(2, text:gsub("</script", "")))
     assert.are.equal(3, select(2, text:gsub("<script", "")))
     assert.is_nil(text:find("<!--", 1, true))
@@ -476,6 +508,20 @@ describe("the page's script", function()
       tab:eval "document.getElementById('search').select()"
       tab:type "undefined" -- the search describes every event
       tab:sees("#found", "none")
+      assert.same({}, tab.errors)
+    end)
+  end)
+
+  in_chromium("opens at the request that the model does not explain #extra", function()
+    cluster.in_folder(function(folder)
+      local result = failing_model(folder, { trace = folder .. "/run.html" })
+      local violation = result.violation
+      local client = violation.detail:match ".*(client %d+)"
+      local tab <close> = browser.open(folder, "file://" .. folder .. "/run.html")
+      tab:sees("#when", ("^%.6f s"):format(violation.time_us / 1e6))
+      tab:sees("#what", "^VIOLATES model")
+      tab:sees("#list", ("%s: %d is answered"):format(client, violation.request))
+      assert.equal(violation.detail, tab:eval "document.getElementById('detail').innerText")
       assert.same({}, tab.errors)
     end)
   end)

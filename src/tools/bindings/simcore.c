@@ -13,10 +13,12 @@
  * The options are those of struct sim_options, under the names in sim/options.c. `bundle` has the
  * bytes of the app. If `trace` is true, the result has the lines of the trace. If it is a path,
  * they are written there at once, and so survive an assert. The options may have these functions,
- * whose errors `run` and `advance` raise:
+ * whose errors `run` and `advance` raise. An error { invariant, detail } instead ends the run, and
+ * becomes the result's `violation`.
  *
  *   next(client, random) -> nil, or kind, name, arguments, consistency, timeout_ms, user, caller
- *   state(index, state) -> true, or false and why
+ *   state(index, state, health), changed(simulation, index, changes, sql)
+ *   timer_failed(command, error)
  *   ended(operation), applied(number, index, time), deployed(time, index)
  *   struck(number, kind, time, what), moment(time, step, kind, ...)
  *   front(node, what, number, bytes) -> bytes, number
@@ -24,6 +26,7 @@
  */
 #include "tools/bindings/modules.h"
 #include "tools/bindings/sim/simulation.h"
+#include "replicated/rows/select.h"
 #include "replicated/vm/cache.h"
 #include "replicated/vm/lines.h"
 #include "replicated/vm/values.h"
@@ -57,9 +60,12 @@ static void push_result(lua_State *L, const struct sim_options *options,
     simulation_push_extra(L, options);
 
     if (result->ok) return;
-    lua_newtable(L);
-    set_text(L, "invariant", result->invariant);
-    set_text(L, "detail", result->detail);
+    if (lua_getiuservalue(L, 1, USER_VIOLATION) != LUA_TTABLE) {
+        lua_pop(L, 1);
+        lua_newtable(L);
+        set_text(L, "invariant", result->invariant);
+        set_text(L, "detail", result->detail);
+    }
     set_u64(L, "time_us", result->violation_us);
     set_u64(L, "step", result->violation_step);
     if (result->violation_index > 0) set_u64(L, "index", result->violation_index);
@@ -158,6 +164,16 @@ static int run(lua_State *L)
     }
     leave(L, self);
     return simulation_finish(L);
+}
+
+/* select(changes, { sql }) -> rows, or nil and an error; see sim_select. A callback may call it. */
+static int simulation_select(lua_State *L)
+{
+    struct select_outcome outcome;
+    sim_select(check_simulation(L)->sim, check_slice(L, 2), push_encoded(L, 3), &outcome);
+    push_buffer(L, &outcome.body);
+    lua_pushnil(L);
+    return push_data(L, check_slice(L, -2)) + (outcome.code != ERROR_OK);
 }
 
 /* ---- driving a manual simulation ---- */
@@ -394,6 +410,7 @@ int luaopen_moonclave_simcore(struct lua_State *L)
     static const luaL_Reg methods[] = {
         {"advance", simulation_advance},
         {"finish", simulation_finish},
+        {"select", simulation_select},
         {"now", simulation_now},
         {"skip_idle", simulation_skip_idle},
         {"so_far", simulation_so_far},

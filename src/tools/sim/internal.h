@@ -29,7 +29,8 @@ struct sim {
     struct sim_admin admin;
     struct sim_clocks clocks;
     struct sim_history history;
-    uint64_t sql_bytes; /* the largest size of one node's SQL files; 0: the app has no tables */
+    struct sim_sql rows; /* the copy of sim_select */
+    uint64_t sql_bytes;  /* the largest size of one node's SQL files; 0: the app has no tables */
     uint64_t snapshot_bytes; /* the size of the largest snapshot */
     struct sim_recorder recorder;
     const struct sim_extension *extension; /* never null */

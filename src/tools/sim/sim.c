@@ -4,6 +4,7 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
+#include "node/tables/tables.h"
 #include "tools/sim/internal.h"
 
 #include <assert.h>
@@ -119,6 +120,8 @@ void sim_end(struct sim *sim)
 
 void sim_finish(struct sim *sim, struct sim_result *result)
 {
+    if (sim->options.changed && sim->result.ok)
+        sim->options.changed(sim->options.context, 0, (struct slice){0}, (struct slice){0});
     sim->over = true;
     record_changes(sim);
     clients_end(sim);
@@ -133,6 +136,8 @@ void sim_finish(struct sim *sim, struct sim_result *result)
 
     memory_free(sim->world.heap);
     clients_deinit(sim);
+    tables_writer_free(sim->rows.store);
+    sql_deinit(&sim->rows);
     buffer_deinit(&sim->admin.bundle);
     buffer_deinit(&sim->admin.body);
     buffer_deinit(&sim->admin.reply);

@@ -65,10 +65,8 @@ struct sim_workload {
      * null. */
     void (*applied)(void *context, uint64_t number, uint64_t index, uint64_t time_ms);
     /* Gets the state after `index` in canonical bytes: every `state_every` commands, and at the
-     * end. `health` is the result of fsm_health for that state. Returns false if an invariant of
-     * the app is violated, and then writes "name: text" to `why`. May be null. */
-    bool (*state)(void *context, uint64_t index, struct slice state, struct slice health, char *why,
-                  size_t why_size);
+     * end. `health` is the result of fsm_health for that state. May be null. */
+    void (*state)(void *context, uint64_t index, struct slice state, struct slice health);
     uint64_t state_every; /* 0: at the end only */
 };
 
@@ -169,6 +167,12 @@ struct sim_options {
                    const char *what);
     /* Called when the first node runs a newly deployed version of the app. */
     void (*deployed)(void *context, uint64_t at_us, uint64_t index);
+    /* Called when a timer's command has raised a Lua error. `reply` is the body of that error. */
+    void (*timer_failed)(void *context, struct slice command, struct slice reply);
+    /* Called when the first node has applied an entry of an app with SQL tables, and with the index
+     * 0 at the end of the run. `changes` is as in replicated/rows/changes.h. `sql` is the app's
+     * fsm_sql, or empty while a column is being filled. */
+    void (*changed)(void *context, uint64_t index, struct slice changes, struct slice sql);
     void (*trace)(void *context, const char *line); /* a readable line for each event */
     void (*moment)(void *context, const struct sim_moment *moment);
 };
@@ -235,6 +239,18 @@ struct sim *sim_new(const struct sim_options *options);
 bool sim_advance(struct sim *sim, uint64_t until_us);
 /* Ends the run and frees it. `result` may be null. */
 void sim_finish(struct sim *sim, struct sim_result *result);
+
+/* ---- for the workload and the observers, which may call these at any time ---- */
+
+/* Ends the run with a violation. Returns false, and does nothing, if it has one already. */
+bool sim_violate(struct sim *sim, const char *invariant, const char *detail);
+
+/* Makes `changes` in a private copy of the SQL tables, which is empty at first, and then runs a
+ * SELECT (replicated/rows/select.h) on that copy. No fault strikes the copy, and the run is not
+ * affected. The caller frees outcome->body. */
+struct select_outcome;
+void sim_select(struct sim *sim, struct slice changes, struct slice select,
+                struct select_outcome *outcome);
 
 /* ---- by hand: for a manual run, between two sim_advance; nodes count from 0 ---- */
 

@@ -79,9 +79,9 @@ const WORDS = {
   compacted: (f) => "its log up to " + f.number + " is gone",
   restored: (f) => "its state is that of the snapshot of " + f.number + "  (state " + f.hash + ")",
   apply: (f) => "applies " + f.number + ": " + (f.body || bodies.get(f.number) || "") + "  (state " + f.hash + ")",
-  ask: (f) => "client " + f.client + " " + asked(f) + " " + f.number + ": " + f.body,
+  ask: (f) => clientName(f.client) + " " + asked(f) + " " + f.number + ": " + f.body,
   reply: (f) => "answers " + f.number + ": " + f.text + (f.body ? "  " + f.body : ""),
-  settle: (f) => "client " + f.client + ": " + f.number + " " + SETTLED[OUTCOMES[f.outcome]] + requestText(f.number),
+  settle: (f) => clientName(f.client) + ": " + f.number + " " + SETTLED[OUTCOMES[f.outcome]] + requestText(f.number),
   fault: (f) => "fault: " + f.text,
   cut: (f) => f.deaf.some((bits) => bits) ? "cut off: " + cutWords(f.deaf) + (f.until ? ", until "
     + seconds(f.until) : "") : "all nodes hear each other again",
@@ -89,7 +89,7 @@ const WORDS = {
   recovered: (f) => "no more: " + f.text,
   phase: (f) => "phase: " + f.text + (f.a ? ", healthy " + nodesOf(f.a) : ""),
   log: (f) => "log: " + f.text,
-  violation: (f) => "VIOLATES " + f.text,
+  violation: (f) => "VIOLATES " + f.text.replace(/: .*\n.*/s, ", as explained above"),
 };
 
 // The node at which an event is listed: for a received message, the receiver.

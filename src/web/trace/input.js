@@ -44,7 +44,7 @@ function stepBy(count) {
 let ours = "";
 function remember() {
   const t = at[view.row], first = rowOfTime(t);
-  ours = view.row === violationRow && stepAt[view.row] === about.violation.step ? "#step=" + stepAt[view.row]
+  ours = view.row === violationRow && about.violation ? "#step=" + about.violation.step
     : "#t=" + seconds(t) + (first === view.row ? "" : "&event=" + (view.row + 1));
   history.replaceState(null, "", ours);
 }
@@ -71,7 +71,7 @@ if ($("failing")) {
   $("failing").addEventListener("click", (event) => { // also when the fragment says so already
     event.preventDefault();
     history.replaceState(null, "", event.currentTarget.hash);
-    lookAt(rowOfStep(about.violation.step));
+    lookAt(violationRow);
   });
 }
 
@@ -121,7 +121,7 @@ function tipLines(what) {
     const op = what.operation, outcome = OUTCOMES[op.outcome];
     return [element("b", { text: op.text || "request " + op.number }),
       element("p", { text: (op.code ? op.code + (op.reply ? "  " + op.reply : "") : "no answer") }),
-      element("p", { class: "soft", text: "client " + op.client + " asks " + name(op.node) + ", "
+      element("p", { class: "soft", text: clientName(op.client) + " asks " + name(op.node) + ", "
         + asked(op) + " " + op.number + ", " + (op.outcome ? outcome + " after " + span(op.t1 - op.t0) : "pending") }),
       element("p", { class: "soft", text: seconds(op.t0) + " \u2013 " + (op.t1 === Infinity ? "" : seconds(op.t1)) })];
   }

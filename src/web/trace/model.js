@@ -9,6 +9,7 @@ const STRINGS = record.strings, TYPES = record.types;
 const KIND_NAMES = record.kinds.map((kind) => kind[0]);
 const FORMATS = record.kinds.map((kind) => kind[1]);
 const name = (node) => node < 0 ? "" : record.ids ? record.ids[node] : "n" + (node + 1);
+const clientName = (client) => "client " + (client + 1); // as in sim.lua and in reports
 
 const at = new Float64Array(COUNT), stepAt = new Float64Array(COUNT);
 const kindOf = new Uint8Array(COUNT), nodeOf = new Int8Array(COUNT), peerOf = new Int8Array(COUNT);
@@ -252,7 +253,9 @@ const pausedAt = (node, t) => spanAt(pauses[node], t);
 
 // The first row of this step or a later one; for the failing step, the failing row.
 function rowOfStep(step) {
-  if (violationRow >= 0 && stepAt[violationRow] === step) return violationRow;
+  if (violationRow >= 0 && about.violation?.step === step) return violationRow;
   return Math.min(below(stepAt, step), COUNT - 1);
 }
 const rowOfTime = (t) => Math.min(below(at, t), COUNT - 1);
+// A violation that was found outside the simulator, such as that of a policy, has no row of its own.
+if (about.violation && violationRow < 0) violationRow = Math.max(0, below(at, about.violation.time_us, true) - 1);

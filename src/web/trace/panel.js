@@ -179,7 +179,7 @@ $("before").addEventListener("click", () => toMatch(-1));
 
 // ---- the schedule ----
 for (const item of about.schedule || []) {
-  const row = item.step != null ? rowOfStep(item.step) : item.time_us != null ? rowOfTime(item.time_us) : -1;
+  const row = item.time_us != null ? rowOfTime(item.time_us) : -1;
   const inner = [element("span", { text: item.text })];
   if (row >= 0) inner.push(element("span", { class: "at", text: seconds(at[row]) }));
   $("schedule").append(element("li", {}, row >= 0

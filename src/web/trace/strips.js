@@ -131,7 +131,7 @@ function drawGutter() {
   side("faults", box.faults + FAULT / 2);
   if (clients) side(clients === 1 ? "clients" : clients + " clients", box.ops - 9);
   if (clients && box.opRow >= 9) {
-    for (let client = 0; client < clients; client++) side("client " + client, box.ops + (client + .42) * box.opRow);
+    for (let client = 0; client < clients; client++) side(clientName(client), box.ops + (client + .42) * box.opRow);
   }
   for (let node = 0; node < NODES; node++) {
     const state = stateAt(node, view.row), middle = barMiddle(node);

@@ -11,7 +11,8 @@ Tests the app in simulated clusters with a virtual clock, network and disk. The 
 nodes, loses and delays messages, partitions the network, fills and breaks disks, and makes clocks
 jump. A seed determines all of these faults, so the same seed always produces the same run. Each run
 checks that no acknowledged write is lost, that the nodes agree, that responses are linearizable,
-and that the cluster recovers once the faults end.
+and that the cluster recovers once the faults end. It also fails if a SELECT of fsm.invariants
+returns a row, or if a command, a query, a timer or a function of sim.lua raises a Lua error.
 
 If the app has a policy.lua, each seed also runs that policy while nodes join, die and return. The
 seed fails if the policy raises an error, wants to remove a live member, never stops changing the
@@ -19,7 +20,8 @@ members, or breaks an invariant of sim.lua. See `moonclave help members/write-an
 
 APP/sim.lua defines the clients' requests, a model that checks the responses, and invariants of the
 state. `moonclave new` writes an example. Without that file, every command and query is called with
-generated arguments.
+generated arguments. If a function is internal, or does not declare its arguments, they may make no
+sense, so its Lua errors are only listed.
 
 With --deploy NEXT, each run also deploys the app NEXT at a random moment. The run fails if the
 deploy is rejected, for example because fsm.migrate fails, or if an invariant no longer holds

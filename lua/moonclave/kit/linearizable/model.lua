@@ -84,15 +84,15 @@ local function describe(model, op)
   end
 
   local outcome = op.unknown and "unknown"
-    or op.error ~= nil and "error " .. values.show(op.error, 60)
-    or values.show(op.result, 60)
+    or op.error ~= nil and "error " .. values.show(op.error, 200)
+    or values.show(op.result, 200)
   local index_text = op.index and op.index > 0 and (", index %d"):format(op.index) or ""
   return ("%s -> %s  (client %s, %s to %s%s)"):format(
     text,
     outcome,
     tostring(op.client or "?"),
     tostring(op.invoked),
-    op.unknown and "" or tostring(op.returned),
+    op.unknown and "?" or tostring(op.returned),
     index_text
   )
 end
@@ -106,8 +106,7 @@ local function observes(op) return op.kind == "query" or op.error ~= nil end
 -- An error in the model says nothing about the history: it is raised again, with the operation.
 local function outcome_of(model, state, op, completed, ok, ...)
   if not completed then
-    local why = type(ok) == "string" and ok or values.show(ok)
-    error(("%s\n  in the model's step for %s"):format(why, describe(model, op)), 0)
+    error(("%s\n  in the model's step for %s"):format(ok, describe(model, op)), 0)
   end
   if observes(op) or select("#", ...) == 0 then return ok, state end
   return ok, (...)
@@ -115,7 +114,7 @@ end
 
 -- Returns whether the operation's response is correct, and the state after the operation.
 local function step(model, state, op)
-  return outcome_of(model, state, op, pcall(model.step, state, op))
+  return outcome_of(model, state, op, xpcall(model.step, values.error_text, state, op))
 end
 
 -- Returns a copy of the operation with its outcome filled in. Returns nil if the operation gives no

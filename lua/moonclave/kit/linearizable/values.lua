@@ -100,6 +100,22 @@ end
 ---@param length? integer
 function M.show(value, length) return show(value, length or 80) end
 
+---A message handler for xpcall, which returns the error as a text. If that names no line, as after
+---`assert`, it begins with the line of a sim.lua that was running.
+---@param problem any
+---@return string
+function M.error_text(problem)
+  local text = type(problem) == "string" and problem or show(problem, 200)
+  for level = 2, math.maxinteger do
+    local frame = debug.getinfo(level, "Slf")
+    if not frame or frame.func == xpcall or text:find "^[^\n]*sim%.lua:%d+:" then break end
+    if frame.source:find "sim%.lua$" then
+      return ("%s:%d: %s"):format(frame.source:sub(2), frame.currentline, text)
+    end
+  end
+  return text
+end
+
 ---Returns " as NAME" for the user or the caller of an operation. Returns "" for the simulator's
 ---default caller, whose name would only lengthen every line of a report.
 function M.sender(op)

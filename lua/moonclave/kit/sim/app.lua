@@ -7,6 +7,7 @@
 local collections = require "moonclave.base.collections"
 local fields = require "moonclave.kit.sim.fields"
 local fsm = require "moonclave.fsmcore"
+local invariants = require "moonclave.node.invariants"
 local model_checker = require "moonclave.kit.linearizable.model"
 local modules = require "moonclave.kit.sim.modules"
 local names = require "moonclave.base.names"
@@ -84,8 +85,8 @@ local GLOBALS = setmetatable({}, {
 ---  time. By default, each run chooses between 1 and 20.
 ---@field duration? number How long faults are injected, in virtual seconds. By default, each run
 ---  chooses at random.
----@field state_every? integer The number of commands between two checks of the invariants. The
----  default is 20.
+---@field state_every? integer The number of commands between two checks of the invariants, and at
+---  most between those of `fsm.invariants`. The default is 20.
 ---@field stale? number The fraction of queries that are sent with stale consistency. The default is
 ---  0.05.
 ---@field model_steps? integer The maximum number of model steps in the search for a valid order of
@@ -168,24 +169,28 @@ function M.config_advice(bundle, config)
   return ". If fsm.init needs an app_config, add --config FILE, or the option `config` in a test"
 end
 
--- Loads the app as a node does. Returns the names that it serves, or nil and an error message.
-local function served_by(bundle, config)
+-- Loads the app as a node does. Returns its bundle and the names that it serves, or nil and an
+-- error message.
+local function read(path, config)
+  local bundle, _, problem = fsm.bundle(path)
+  if not bundle then return nil, problem end
   local machine = fsm.new()
   local code, why = machine:load(bundle, config or fsm.object {}, { index = 1, term = 1 })
-  if code ~= "ok" then return nil, why .. M.config_advice(bundle, config) end
-  return machine:names()
+  if code ~= "ok" then return nil, path .. ": " .. why .. M.config_advice(bundle, config) end
+  local mistake = invariants.mistakes(machine)[1]
+  if mistake then return nil, path .. ": " .. mistake.text end
+  return bundle, machine:names()
 end
 
 ---Loads an app from a folder or file. Returns nil and an error message if the app is invalid.
 ---@param path string
 ---@param config? table  for fsm.init; default: an empty one
+---@param next_path? string  see `followed_by`
 ---@return moonclave.sim.app? app
 ---@return string? problem
-function M.load(path, config)
-  local bundle, _, problem = fsm.bundle(path)
-  if not bundle then return nil, problem end
-  local served, why = served_by(bundle, config)
-  if not served then return nil, path .. ": " .. why end
+function M.load(path, config, next_path)
+  local bundle, served = read(path, config)
+  if not bundle then return nil, served end
 
   local self = setmetatable({
     path = path,
@@ -207,6 +212,7 @@ function M.load(path, config)
   if #scenario.list == 0 then return nil, path .. ": " .. M.NOTHING_TO_CALL end
 
   self.has_policy = scenario.membership ~= nil or policies.is_in(bundle)
+  if next_path then return self:followed_by(next_path) end
   return self
 end
 
@@ -239,42 +245,15 @@ local function check_functions(where, t)
   end
 end
 
--- Checks a table of argument generators. Each must be named after a request that the app serves.
-local function check_served(where, t, served)
-  check_functions(where, t)
-  local known = collections.set(served)
-  for name in pairs(t) do
-    if not known[name] then
-      error(
-        ("%s.%s: the app has none of that name%s"):format(where, name, names.hint(name, served)),
-        0
-      )
+-- Checks a table whose keys must name requests that the app serves.
+local function check_served(where, t, served, wanted)
+  for name, value in pairs(t or {}) do
+    local field = ("%s.%s"):format(where, name)
+    if not collections.contains(served, name) then
+      error(field .. ": the app has none of that name" .. names.hint(name, served), 0)
     end
-  end
-end
-
-local function check_weights(where, weights, served)
-  local known, all = {}, {}
-  for _, list in ipairs { served.commands, served.queries } do
-    for _, name in ipairs(list) do
-      known[name], all[#all + 1] = true, name
-    end
-  end
-
-  for name, weight in pairs(weights) do
-    if not known[name] then
-      error(
-        ("%s.weights.%s: the app has none of that name%s"):format(
-          where,
-          tostring(name),
-          names.hint(name, all)
-        ),
-        0
-      )
-    end
-
-    check_type(where .. ".weights." .. name, weight, "number")
-    if weight < 0 then error(("%s.weights.%s: must not be negative"):format(where, name), 0) end
+    check_type(field, value, wanted)
+    if wanted == "number" and value < 0 then error(field .. ": must not be negative", 0) end
   end
 end
 
@@ -313,9 +292,10 @@ local function check(where, scenario, served)
   for name, value in pairs(scenario) do
     check_type(where .. ": " .. name, value, FIELDS[name])
   end
-  check_served(where .. ": commands", scenario.commands or {}, served.commands)
-  check_served(where .. ": queries", scenario.queries or {}, served.queries)
-  check_weights(where, scenario.weights or {}, served)
+  check_served(where .. ": commands", scenario.commands, served.commands, "function")
+  check_served(where .. ": queries", scenario.queries, served.queries, "function")
+  local all = collections.append({ table.unpack(served.commands) }, served.queries)
+  check_served(where .. ".weights", scenario.weights, all, "number")
   check_functions(where .. ": invariants", scenario.invariants or {})
   check_settings(where, scenario.settings or {})
   check_membership(where .. ": membership", scenario.membership or {})
@@ -347,9 +327,18 @@ local function run_chunk(self)
   return scenario
 end
 
+-- Returns true if guessed arguments may be ones that the function need not handle: it has some, and
+-- does not declare them, or it is internal and may trust its callers.
+local function is_wild(self, kind, name)
+  local declared = (self.names.declare or {})[name] or {}
+  self.takes_none = self.takes_none or fields.without_arguments(fsm.files(self.bundle))
+  return declared.access == "internal"
+    or not declared.arguments and not self.takes_none[kind .. " " .. name]
+end
+
 -- Returns the requests that clients can send, in a fixed order: { kind, name, draw, weight,
--- is_guessed }. If a name has no generator and `guesses(name)` returns true, its arguments are
--- guessed (fields.lua).
+-- is_guessed, is_wild }. If a name has no generator and `guesses(name)` returns true, its arguments
+-- are guessed (fields.lua).
 local function list_of(self, scenario, guesses)
   local list, guessed = {}, nil
   for kind, key in pairs { command = "commands", query = "queries" } do
@@ -362,8 +351,14 @@ local function list_of(self, scenario, guesses)
       end
       local weight = (scenario.weights or {})[name] or 1
       if draw and weight > 0 then
-        list[#list + 1] =
-          { kind = kind, name = name, draw = draw, weight = weight, is_guessed = is_guessed }
+        list[#list + 1] = {
+          kind = kind,
+          name = name,
+          draw = draw,
+          weight = weight,
+          is_guessed = is_guessed,
+          is_wild = is_guessed and is_wild(self, kind, name),
+        }
       end
     end
   end
@@ -382,10 +377,8 @@ end
 ---@return moonclave.sim.app? self
 ---@return string? problem
 function app:followed_by(path)
-  local bundle, _, problem = fsm.bundle(path)
+  local bundle, problem = read(path, self.config)
   if not bundle then return nil, problem end
-  local served, why = served_by(bundle, self.config)
-  if not served then return nil, path .. ": " .. why end
   if bundle == self.bundle then
     return nil, path .. ": this is the same app: there is nothing to deploy"
   end

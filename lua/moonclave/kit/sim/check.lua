@@ -24,10 +24,7 @@ local OPTIONS = {
 ---@param options moonclave.sim.check_options
 function M.run(path, options)
   names.check("sim.check", options, names.of(OPTIONS), 3)
-  local app, problem = apps.load(path, options.config)
-  if app and options.deploy then
-    app, problem = app:followed_by(options.deploy)
-  end
+  local app, problem = apps.load(path, options.config, options.deploy)
   if not app then error(problem, 3) end
 
   local first, jobs = options.first or 1, options.jobs or process.cores()

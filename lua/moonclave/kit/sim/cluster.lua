@@ -18,6 +18,7 @@ local live = require "moonclave.worker.live_iterator"
 local luacov = require "moonclave.kit.observe.luacov"
 local names = require "moonclave.base.names"
 local policies = require "moonclave.kit.sim.policy"
+local rows = require "moonclave.kit.sim.rows"
 
 local M = {}
 
@@ -26,6 +27,7 @@ local STEP_US = 500 -- how often to check for a response, in virtual time
 local NOTICE_US = 5 * 1000000 -- the nodes notice a fault, or its end, within this time
 local QUIET_US = 500000 -- a cluster without a new entry for this long may be idle
 local JOIN_US = 60 * 1000000 -- how long `join` waits for the cluster's decision
+local WRITES_PER_SKIP = 100 -- Until then, fsm.invariants are checked after every write.
 local PATIENCE_US = 600 * 1000000 -- a longer wait, in virtual time, counts as a hang
 
 ---A simulated cluster. Declare its variable with `<close>`, so that it ends with the test.
@@ -148,7 +150,7 @@ local function ended(self, reported)
       client = "api",
       invoked = reported.returned_us / 1e6,
     }
-    self.served[#self.served + 1] = op
+    self.served[#self.served + 1], self.applied = op, op
   end
 
   op.done = true
@@ -206,8 +208,15 @@ function M.create(bundle, nodes, options, observers)
     config = next(options.config or {}) and core.pack(options.config),
     ended = function(reported) ended(self, reported) end,
     applied = function(number, index, time)
-      self.operations[number].index, self.operations[number].time = index, time
+      self.applied = self.operations[number]
+      self.applied.index, self.applied.time = index, time
     end,
+    changed = rows.observer(
+      function(writes) return writes // WRITES_PER_SKIP end,
+      function(index)
+        return self.applied and self.applied.index == index and self.applied or nil
+      end
+    ),
   }
   return self
 end
@@ -260,7 +269,7 @@ local function check_violation(self)
       self.seed,
       violation.invariant,
       violation.time_us / 1e6,
-      violation.detail
+      (violation.detail:gsub("\n", "\n  "))
     ),
     0
   )

@@ -108,32 +108,50 @@ local function print_table(title, counts)
   end
 end
 
--- Warns about commands, queries and actions that never succeeded: they were not really tested.
-local function print_never_done(options, app, state)
-  for _, one in ipairs(tallies.never_done(state.sums.tally)) do
+-- Warns about Lua errors that wild arguments may have caused, and about commands, queries and
+-- actions that never succeeded: they were not really tested.
+local function print_doubts(options, app, state)
+  local excused = state.sums.excused
+  for _, what in ipairs(names.of(excused)) do
     print(
-      ("%s: every %s %s, %d of %d: %s%s"):format(
-        options.app,
-        one.what,
-        one.raised and "fails" or "is rejected",
-        one.tried,
-        one.tried,
-        one.text,
-        app.scenario_path and "" or ". Its arguments are made up: write real ones in a sim.lua"
-      )
+      (
+        "%s: the %s fails in seed %d: %s. The simulator has guessed arguments that may make no "
+        .. "sense: declare them, or write real ones in a sim.lua, and such an error fails the run"
+      ):format(options.app, what, excused[what].seed, excused[what].text)
     )
+  end
+
+  for _, one in ipairs(tallies.never_done(state.sums.tally)) do
+    if not excused[one.what] then
+      print(
+        ("%s: every %s %s, %d of %d: %s%s"):format(
+          options.app,
+          one.what,
+          one.raised and "fails" or "is rejected",
+          one.tried,
+          one.tried,
+          one.text,
+          app.scenario_path and ""
+            or ". Its arguments are made up: write real ones in a sim.lua"
+        )
+      )
+    end
   end
 end
 
 -- ---- the HTML trace ----
 
 -- Writes the HTML trace of one run, and prints its path. The run has its own process, because a
--- failed assertion may abort it.
-local function write_page(options, app, seed, trim)
+-- failed assertion may abort it. `reported` is the result of a failing run, without its record.
+local function write_page(options, app, seed, trim, reported)
   local child = process.start(function(send)
-    local result = seeds.run(app, { seed = seed, trim = trim, record = true })
+    local known = reported and reported.violation
+    local result = seeds.run(app, { seed = seed, trim = trim, record = true, known = known })
+    if known and known.request then
+      reported.record, result = result.record, reported
+    end
     send(page.html(result, {
-      title = ("%s, seed %d"):format(options.app, seed),
+      title = options.app,
       replay = stories.replay_command(options, seed, trim),
       schedule = not result.ok and words.steps(result) or nil,
     }))
@@ -173,24 +191,21 @@ local function json_of(state, jobs, options, story)
   for i, one in ipairs(never) do
     never[i] = core.object { what = one.what, tried = one.tried, error = one.text }
   end
-  out.never_done = never
+  out.never_done, out.excused = never, core.object(state.sums.excused)
 
   local failing = state.violations[1]
   if failing then
     out.seed, out.invariant, out.detail =
-      failing.seed, failing.result.violation.invariant, failing.result.violation.detail
+      failing.seed, story.result.violation.invariant, story.result.violation.detail
+    out.schedule = words.schedule(story.result)
+    out.replay, out.replay_text =
+      stories.replay_command(options, failing.seed, story.trim), trims.text(story.trim)
     if options.all then
       out.failing = {}
       for i, one in ipairs(state.violations) do
         out.failing[i] = { seed = one.seed, invariant = one.result.violation.invariant }
       end
     end
-  end
-
-  if story then
-    out.schedule = words.schedule(story.result)
-    out.replay, out.replay_text =
-      stories.replay_command(options, failing.seed, story.trim), trims.text(story.trim)
   end
 
   return json.encode(out)
@@ -247,7 +262,7 @@ local function report(options, app, run, jobs, state)
         )
       )
     end
-    print_never_done(options, app, state)
+    print_doubts(options, app, state)
     if options.situations then print_table("met:", state.sums.coverage) end
     for _, file in ipairs(state.files or {}) do
       print(coverages.summary(file))
@@ -257,7 +272,7 @@ local function report(options, app, run, jobs, state)
   local status = failing and VIOLATION or DONE
   if options.trace then
     local seed, trim = failing and failing.seed or run.first, failing and story.trim or run.trim
-    local written = write_page(options, app, seed, trim)
+    local written = write_page(options, app, seed, trim, story and story.result)
     if written ~= DONE then status = written end
   end
 
@@ -303,10 +318,7 @@ function M.main(options)
     return fail(USAGE, "--replay needs the --seed that it belongs to")
   end
 
-  local app, problem = apps.load(options.app, options.app_config)
-  if app and options.deploy then
-    app, problem = app:followed_by(options.deploy)
-  end
+  local app, problem = apps.load(options.app, options.app_config, options.deploy)
   if not app then return fail(SCRIPT, problem) end
 
   -- Check that the file is writable before the long run begins.

@@ -14,6 +14,7 @@ local names = require "moonclave.base.names"
 local policies = require "moonclave.kit.sim.policy"
 local randoms = require "moonclave.kit.sim.random"
 local records = require "moonclave.kit.sim.record"
+local values = require "moonclave.kit.linearizable.values"
 
 local M = {}
 
@@ -472,7 +473,7 @@ local function kept_events(numbers)
   return kept
 end
 
----Runs one seed. Errors of the app's sim.lua are raised.
+---Runs one seed.
 ---@param app moonclave.sim.app
 ---@param options moonclave.sim.seed_options
 ---@return moonclave.sim.result result  also has `story`, the steps of the run in words, and
@@ -496,7 +497,11 @@ function M.run(app, options)
 
   local record = options.record and records.new(options.record_rows)
   start(self, app.bundle, options.seed, random, record)
-  local fine, problem = pcall(play, self, random, kept_events(trim.events), app.next_bundle)
+  local fine, problem =
+    xpcall(play, values.error_text, self, random, kept_events(trim.events), app.next_bundle)
+  if not fine and not self.cluster:_violation() then
+    violate(self, "scenario_runs", "%s", problem)
+  end
   local violation = self.cluster:_violation()
   local result = self.cluster.box:finish()
 
@@ -506,8 +511,6 @@ function M.run(app, options)
       violation.detail = violation.detail .. "\n" .. describe_members(self.view)
     end
     result.ok, result.violation = false, violation
-  elseif not fine then
-    error(problem, 0)
   end
 
   result.safety_us = nil -- This run has no phases.

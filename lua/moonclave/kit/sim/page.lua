@@ -7,9 +7,8 @@
 -- Keys, errors and log lines of the run are untrusted text. They are escaped, as HTML or within
 -- JSON, and the page's script inserts them only as text.
 --
--- The option `schedule` is the short schedule of a shrunk run: strings, or { text =, step = } or {
--- text =, time_us = }, which link to that moment. The URL's fragment does, too: #step=1234 or
--- #t=1.234567. The page's HTML, CSS and JavaScript are in src/web/trace.
+-- Each step of the option `schedule` links to its moment. The URL's fragment does, too: #step=1234
+-- or #t=1.234567. The page's HTML, CSS and JavaScript are in src/web/trace.
 local format = require "moonclave.base.format"
 local fsm = require "moonclave.fsmcore"
 local records = require "moonclave.kit.sim.record"
@@ -19,8 +18,7 @@ local M = {}
 ---@class moonclave.sim.page.options
 ---@field title? string     the heading; default "simulated run"
 ---@field replay? string    the command that repeats the run
----@field schedule? (string|{ text: string, step: integer?, time_us: integer? })[]
----  describes the steps of a shrunk run; an item with a step or a time links to that moment
+---@field schedule? { text: string, time_us: integer? }[]  the steps of a failing run
 
 -- ---- text ----
 
@@ -51,10 +49,7 @@ local function outcome(result)
     local word = result.cut and "cut, no violation" or "holds"
     return ('<span class="pill good">%s</span>'):format(word)
   end
-  return ('<span class="pill bad">%s</span> <span class="detail">%s</span>'):format(
-    escape(violation.invariant),
-    escape(violation.detail)
-  )
+  return ('<span class="pill bad">%s</span> does not hold'):format(escape(violation.invariant))
 end
 
 local function facts(result)
@@ -94,9 +89,7 @@ end
 local function about(result, options)
   local violation, schedule = result.violation, {}
   for i, item in ipairs(options.schedule or {}) do
-    schedule[i] = type(item) == "table"
-        and { text = format.utf8(item.text), step = item.step, time_us = item.time_us }
-      or { text = format.utf8(item) }
+    schedule[i] = { text = format.utf8(item.text), time_us = item.time_us }
   end
 
   return records.json {
@@ -105,7 +98,6 @@ local function about(result, options)
     virtual_us = result.virtual_us,
     violation = violation and {
       invariant = format.utf8(violation.invariant),
-      detail = violation.detail and format.utf8(violation.detail),
       step = violation.step,
       time_us = violation.time_us,
     } or false,
@@ -140,6 +132,7 @@ function M.html(result, options)
     ),
     STYLE = read "style.css",
     OUTCOME = outcome(result),
+    DETAIL = result.violation and escape(result.violation.detail) or "",
     FACTS = facts(result),
     FAILING = failing_step(result),
     REPLAY = replay(options),

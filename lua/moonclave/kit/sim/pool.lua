@@ -71,7 +71,7 @@ end
 
 ---Executes the runs of the list in several processes, and returns the first run in list order whose
 ---result is `wanted`. If a process is aborted, its run has the violation "process_ended", with the
----faults and requests up to that point. A run whose sim.lua raises an error is never wanted.
+---faults and requests up to that point. A run whose sim.lua does not load is never wanted.
 ---@param app moonclave.sim.app
 ---@param list moonclave.sim.seed_options[]
 ---@param jobs integer
@@ -112,7 +112,7 @@ function M.first(app, list, jobs, wanted, deadline)
 end
 
 ---Runs one seed in its own process.
----@return moonclave.sim.result? result  nil: its sim.lua raised
+---@return moonclave.sim.result? result  nil: its sim.lua did not load
 function M.run(app, options)
   return (select(2, M.first(app, { options }, 1, function() return true end)))
 end
@@ -146,7 +146,7 @@ local function start_job(app, search, from)
         local options = collections.merge({ seed = seed }, search.options)
         local fine, result = pcall(run_counted, app, options, search.coverage)
         if not fine then
-          send(core.pack { problem = tostring(result) })
+          send(core.pack { problem = ("seed %d: %s"):format(seed, result) })
           return
         end
 
@@ -165,6 +165,11 @@ local function add(sums, result)
     sums[name] = sums[name] + (result[name] or 0)
   end
   tallies.add(sums.tally, result.tally)
+  for what, text in pairs(result.excused or {}) do
+    if not sums.excused[what] or result.seed < sums.excused[what].seed then
+      sums.excused[what] = { seed = result.seed, text = text }
+    end
+  end
   for _, kind in ipairs { "coverage", "lines" } do
     for name, count in pairs(result[kind] or {}) do
       sums[kind][name] = (sums[kind][name] or 0) + count
@@ -224,6 +229,7 @@ function M.search(app, search, progress)
       coverage = {},
       lines = {},
       tally = {},
+      excused = {},
     },
     violations = {},
     seconds = 0,

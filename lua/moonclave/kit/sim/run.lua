@@ -16,8 +16,7 @@ end
 
 ---Takes a moonclave.sim.options that was checked. Moonclave's own specs pass further fields.
 function M.app(options)
-  local app = assert(apps.load(options.app, options.config))
-  if options.deploy then app = assert(app:followed_by(options.deploy)) end
+  local app = assert(apps.load(options.app, options.config, options.deploy))
 
   local trim = trims.parse(options.replay or "")
   trim.nodes = options.nodes or trim.nodes

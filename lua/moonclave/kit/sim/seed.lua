@@ -25,31 +25,21 @@ local M = {}
 ---@field steps? integer
 ---@field record? boolean  store the data for the HTML trace in result.record
 ---@field record_rows? integer
+---@field known? table  the violation of the same run: this one ends at its `request`, if it has one
 ---@field report? fun(what: table) called for each fault and request as it happens, since the run
 ---  may be aborted
+
+local ASK_FIELDS = "number client node kind name arguments user caller outcome result error "
+  .. "consistency invoked_us returned_us index time"
 
 -- Returns the requests, with only the fields that can be sent to another process.
 local function asks_of(workload)
   local list = {}
   for i, op in ipairs(workload:history()) do
-    list[i] = {
-      number = op.number,
-      client = op.client,
-      node = op.node,
-      kind = op.kind,
-      name = op.name,
-      arguments = op.arguments,
-      user = op.user,
-      caller = op.caller,
-      outcome = op.outcome,
-      result = op.result,
-      error = op.error,
-      consistency = op.consistency,
-      invoked_us = op.invoked_us,
-      returned_us = op.returned_us,
-      index = op.index,
-      time = op.time,
-    }
+    list[i] = {}
+    for field in ASK_FIELDS:gmatch "%S+" do
+      list[i][field] = op[field]
+    end
   end
   return list
 end
@@ -88,7 +78,7 @@ end
 
 local function run_clients(app, options)
   math.randomseed(options.seed, 0)
-  local workload = workloads.new(app:scenario())
+  local workload = workloads.new(app:scenario(), options.known)
   local given = {
     seed = options.seed,
     bundle = app.bundle,
@@ -114,24 +104,35 @@ local function run_clients(app, options)
   if options.report then report_live(given, options.report) end
   local result = records.run(given, options)
 
-  local violation = result.violation
-  if violation and violation.invariant == "app_invariant" and workload.broken then
-    violation.invariant = "app_invariant " .. workload.broken
-    result.also = workload:judge() -- one mistake may violate both the invariant and the model
-  end
-  if result.ok and not result.cut then
-    result.violation = workload:judge()
-    result.ok = result.violation == nil
+  -- One mistake may violate both an invariant and the model.
+  local is_judged = result.ok and not result.cut
+    or not result.ok and result.violation.invariant:find "^app_invariant "
+  local verdict = is_judged and workload:judge() or nil
+  if verdict then
+    verdict.time_us, verdict.step = verdict.time_us or result.virtual_us, result.steps
   end
 
-  result.requests, result.strikes, result.tally =
-    #workload.operations, workload.strikes, workload.tally
+  if not result.ok then
+    result.also = verdict
+  elseif verdict then
+    result.ok, result.violation = false, verdict
+    -- The model judges a run when it is over, and a record keeps only the end. So the run is
+    -- recorded again up to the failing request, which also sets the violation's step.
+    if options.record and verdict.request and not options.known then
+      local again = collections.merge({ known = verdict }, options)
+      again.trace = nil
+      result.record = run_clients(app, again).record
+    end
+  end
+
+  result.requests, result.strikes, result.tally, result.excused =
+    #workload.operations, workload.strikes, workload.tally, workload.excused
   result.deployed = deployed
   if not result.ok then result.asks = asks_of(workload) end
   return result
 end
 
----Runs one seed. Errors of the app's sim.lua are raised, with file and line.
+---Runs one seed. An error in a function of the app's sim.lua is the violation `scenario_runs`.
 ---@param app moonclave.sim.app
 ---@param options moonclave.sim.seed_options
 ---@return moonclave.sim.result result has `strikes`; after a violation it has `asks` too, and

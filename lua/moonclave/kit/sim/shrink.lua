@@ -2,6 +2,10 @@
 -- It tries fewer nodes, less time, fewer kinds of faults and a more reliable network and disk, then
 -- removes single faults and requests (Zeller and Hildebrandt's ddmin). Attempts run in child
 -- processes, several at a time, since each may be aborted.
+--
+-- The search continues from its `best` run, which may be longer than the original, because clients
+-- get more done without faults. The result is the last run `found` that is not longer. Each of them
+-- has been played with exactly its trim, so the time may run out at any point.
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local membership = require "moonclave.kit.sim.membership"
@@ -19,23 +23,26 @@ local function run_options(self, trim)
   return options
 end
 
--- Returns true if the run fails during the phase with faults. Requests after that phase cannot be
--- removed, so a later failure is less useful.
-local function is_early(result)
-  local at = result.violation.time_us
-  return not result.safety_us or not at or at == 0 or at <= result.safety_us
+-- Returns what a shorter run must repeat: the invariant, and the line of a Lua error.
+local function signature(violation)
+  return violation and violation.invariant .. (violation.detail:match "%S+%.lua:%d+" or "")
 end
 
--- Returns true if the result violates the same invariant as the original failure.
+-- Returns the violation of the result that is like the original failure, or nil.
+local function like_original(self, result)
+  if signature(result.violation) == self.signature then return result.violation end
+  return signature(result.also) == self.signature and result.also or nil
+end
+
+-- Returns true if the run fails during the phase with faults. Requests after that phase cannot be
+-- removed, so a later failure is less useful.
+local function is_early(self, result)
+  return result.safety_us and like_original(self, result).time_us <= result.safety_us
+end
+
 local function fails_alike(self, result)
-  local also = result and result.also
-  if also and also.invariant == self.invariant then
-    result.violation, result.also = also, result.violation
-  end
-  return result
-    and not result.ok
-    and result.violation.invariant == self.invariant
-    and (is_early(result) or not self.early)
+  return like_original(self, result)
+    and (not self.early or not result.safety_us or is_early(self, result))
 end
 
 -- Tries several trims, and makes the first that still fails the best run. Returns false if none
@@ -52,7 +59,12 @@ local function try(self, candidates)
   if not index then return false end
   self.best = { trim = candidates[index], result = result }
   -- A failure may become early when faults are left out. From then on it must stay early.
-  self.early = self.early or result.safety_us and is_early(result)
+  self.early = self.early or is_early(self, result)
+
+  self.whole = self.whole or result
+  local faults, requests = words.length(result)
+  local faults_max, requests_max = words.length(self.whole)
+  if faults <= faults_max and requests <= requests_max then self.found = self.best end
   return true
 end
 
@@ -80,11 +92,9 @@ local function shorter(self)
     if not length then return end
 
     local candidates, last = {}, nil
-    local at = result.violation.time_us
+    local at = like_original(self, result).time_us
     local wanted = { length // 8, length // 4, length // 2, length * 3 // 4 }
-    if at and at > 0 and at < length then
-      wanted = { at + 1000, at // 4, at // 2, at * 3 // 4 }
-    end
+    if at > 0 and at < length then wanted = { at + 1000, at // 4, at // 2, at * 3 // 4 } end
 
     for _, us in ipairs(wanted) do
       if
@@ -165,7 +175,6 @@ local function minimize(self, field)
 
     if try(self, candidates) then
       list = numbers_of(self, field) -- only those that actually occurred in the new best run
-      self.best.trim[field] = list
       parts = math.max(2, parts - 1)
     elseif size == 1 then
       return
@@ -186,10 +195,12 @@ local function fewer_events(self)
   local is_policy = self.best.result.happened
     or self.app.has_policy and try(self, { with(self, "events", all) })
   if not is_policy then return false end
-  try(self, { with(self, "events", {}) })
+  try(
+    self,
+    { with(self, "events", {}), with(self, "events", self.best.result.happened or all) }
+  )
   repeat
     local list, candidates = self.best.result.happened or self.best.trim.events, {}
-    self.best.trim.events = list
     for i = 1, #list do
       candidates[i] = with(self, "events", without(list, i, i))
     end
@@ -204,14 +215,21 @@ local function measure(self)
     + (self.best.trim.us or 0) // 1000
 end
 
--- Shrinks the run with clients and faults, and returns its trim.
+-- Shrinks the run with clients and faults.
 local function fewer_faults_and_requests(self)
+  local function fewer_clients()
+    fewer(self, "clients", { 1, 2, 4, 8 }, words.client_count(self.best.result.asks or {}))
+  end
+
+  -- These two steps come first, because they make all later attempts faster.
+  fewer_clients()
+  shorter(self)
   local no_faults = all_of(self, "kinds", trims.fault_names)
   shorter(self)
   local is_undisturbed = all_of(self, "disabled", trims.disturbance_names)
     or disable_all_but_the_deploy(self)
   fewer(self, "nodes", { 1, 3, 5 }, self.best.result.nodes or 0)
-  fewer(self, "clients", { 1, 2, 4, 8 }, words.client_count(self.best.result.asks or {}))
+  fewer_clients()
   shorter(self)
   if not no_faults then each_of(self, "kinds", trims.fault_names) end
 
@@ -228,11 +246,11 @@ local function fewer_faults_and_requests(self)
   local trim = with(self, "faults", numbers_of(self, "faults"))
   -- The faults are listed by number, so their kinds need not be named.
   trim.kinds = nil
-  return trim
+  try(self, { trim })
 end
 
 ---Shrinks a failing run. If shrinking fails, returns the original run. In the returned table,
----`whole` is the result before shrinking.
+---`whole` is the result before shrinking, and `is_cut` says that the time ran out.
 ---@param app moonclave.sim.app
 ---@param failing { seed: integer, result: moonclave.sim.result }
 ---@param options { seconds: number, jobs: integer, run: moonclave.sim.seed_options }
@@ -245,33 +263,25 @@ function M.shrink(app, failing, options)
     options = options.run,
     jobs = options.jobs,
     runs = 0,
-    invariant = failing.result.violation.invariant,
+    signature = signature(failing.result.violation),
     deadline = began + options.seconds,
     best = { trim = collections.merge({}, options.run.trim), result = failing.result },
-    early = failing.result.safety_us and is_early(failing.result),
   }
+  self.found, self.early = self.best, is_early(self, failing.result)
 
   -- First repeat the run unchanged. This yields the faults and requests of an aborted process, and
   -- detects failures that are not reproducible because sim.lua uses another source of randomness.
-  if not try(self, { self.best.trim }) then
-    return {
-      trim = self.best.trim,
-      result = failing.result,
-      whole = failing.result,
-      runs = self.runs,
-      seconds = channel.clock() - began,
-      not_again = not out_of_time(self),
-    }
-  end
+  local fails_again = try(self, { self.best.trim })
+  if fails_again and not fewer_events(self) then fewer_faults_and_requests(self) end
 
-  local whole = self.best.result
-  local trim = fewer_events(self) and self.best.trim or fewer_faults_and_requests(self)
   return {
-    trim = trim,
-    result = self.best.result,
-    whole = whole,
+    trim = self.found.trim,
+    result = self.found.result,
+    whole = self.whole or failing.result,
     runs = self.runs,
     seconds = channel.clock() - began,
+    is_cut = out_of_time(self),
+    not_again = not fails_again and not out_of_time(self),
   }
 end
 

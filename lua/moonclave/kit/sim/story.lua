@@ -24,63 +24,51 @@ function M.replay_command(options, seed, trim)
     local path = type(options.config) == "string" and options.config or "FILE"
     parts[#parts + 1] = "--config " .. plain(path)
   end
-  local text = trims.text(trim)
-  if text ~= "" then parts[#parts + 1] = "--replay " .. format.shell_word(text) end
+  -- Even an empty replay is needed, because the command would otherwise shrink the run.
+  parts[#parts + 1] = "--replay " .. format.shell_word(trims.text(trim))
   return table.concat(parts, " ")
 end
 
 local function indent(text) return "  " .. text:gsub("\n", "\n  ") end
 
 local function heading(seed, violation)
-  local at = violation.time_us
-      and violation.time_us > 0
-      and " at " .. words.time(violation.time_us)
-    or ""
+  local at = violation.time_us > 0 and " at " .. words.time(violation.time_us) or ""
   return ("seed %d: %s does not hold%s"):format(seed, violation.invariant, at)
 end
 
----Returns the lines of the report.
+---Returns the lines of the report, all of which describe the run that was found.
 ---@param failing { seed: integer, result: table }
----@param found { trim: moonclave.sim.trim, result: table, runs: integer, seconds: number, whole: table?, not_again: boolean? }
+---@param found table  a result of shrink.shrink
 ---@param options { app: string }
 ---@return string[]
 function M.lines(failing, found, options)
-  local violation = failing.result.violation
+  local violation = found.result.violation
   local lines = { heading(failing.seed, violation), indent(violation.detail) }
-  local also = failing.result.also
+  local also = found.result.also
   if also then
     lines[#lines + 1] = heading(failing.seed, also)
     lines[#lines + 1] = indent(also.detail)
   end
 
-  local whole = found.whole or failing.result
-  local strikes, asks = whole.strikes or {}, whole.asks or {}
   if found.not_again then
     lines[#lines + 1] =
       "a second run did not fail: does sim.lua use random numbers or data from elsewhere?"
-  elseif found.runs > 0 and whole.happened then
-    lines[#lines + 1] = ("shrunk in %.1f s, %s: %s to %d"):format(
-      found.seconds,
-      format.plural(found.runs, "run"),
-      format.plural(#whole.happened, "event"),
-      #found.result.happened
-    )
   elseif found.runs > 0 then
-    lines[#lines + 1] = ("shrunk in %.1f s, %s: %s to %d, %s to %d"):format(
+    local faults, requests = words.length(found.whole)
+    local faults_left, requests_left = words.length(found.result)
+    lines[#lines + 1] = ("shrunk in %.1f s, %s: %s to %d%s%s"):format(
       found.seconds,
       format.plural(found.runs, "run"),
-      format.plural(#strikes, "fault"),
-      #(found.result.strikes or {}),
-      format.plural(#asks, "request"),
-      #(found.result.asks or {})
+      format.plural(faults, found.whole.happened and "event" or "fault"),
+      faults_left,
+      found.whole.happened and ""
+        or (", %s to %d"):format(format.plural(requests, "request"), requests_left),
+      found.is_cut and "; the time ran out, so more of it may find a shorter run" or ""
     )
   end
 
   lines[#lines + 1] = "schedule:"
   collections.append(lines, words.schedule(found.result))
-  if found.result.violation.detail ~= violation.detail then
-    lines[#lines + 1] = indent(found.result.violation.detail)
-  end
   lines[#lines + 1] = "replay: " .. M.replay_command(options, failing.seed, found.trim)
   return lines
 end

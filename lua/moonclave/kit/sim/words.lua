@@ -33,7 +33,8 @@ local function outcome_text(ask)
   return ""
 end
 
-local function describe(ask)
+---Describes a request and its outcome.
+function M.request(ask)
   local at = ask.node and " at n" .. ask.node + 1 or ""
   local stale = ask.consistency == "stale" and " (stale)" or ""
   return ("%s %s%s by client %d%s%s"):format(
@@ -44,11 +45,6 @@ local function describe(ask)
     at,
     outcome_text(ask)
   )
-end
-
-local function count_of(run)
-  local first = run[1]
-  return ("%d x %s by client %d"):format(#run, first.name, first.client)
 end
 
 -- Groups neighbouring requests with the same name and client.
@@ -92,7 +88,7 @@ local function describe_asks(asks, lines)
     return
   end
   for _, run in ipairs(runs) do
-    lines[#lines + 1] = { run[1].invoked_us, #run == 1 and describe(run[1]) or count_of(run) }
+    lines[#lines + 1] = { run[1].invoked_us, #run == 1 and M.request(run[1]) or sums_of(run) }
   end
 end
 
@@ -101,7 +97,7 @@ local function strike_text(strike)
   return ("fault %d: %s%s"):format(strike.number, (strike.kind:gsub("_", " ")), what)
 end
 
--- Describes the command at the log index where the nodes disagree, or returns "".
+-- Describes the command at the log index of the violation, or returns "".
 local function culprit(result)
   local index = result.violation.index
   for _, ask in ipairs(result.asks or {}) do
@@ -138,14 +134,33 @@ local function add_time_jumps(asks, events)
   end
 end
 
+-- The violation of an aborted process has no time.
+local function end_us(violation) return violation.time_us > 0 and violation.time_us or math.huge end
+
+---Returns the numbers of the faults and of the requests that led to the violation. For the test of
+---a policy, the first is that of its events.
+---@param result moonclave.sim.result
+---@return integer faults
+---@return integer requests
+function M.length(result)
+  local function count(list, field)
+    local n = 0
+    for _, one in ipairs(list or {}) do
+      if (one[field] or 0) <= end_us(result.violation) then n = n + 1 end
+    end
+    return n
+  end
+  return #(result.happened or {}) + count(result.strikes, "time_us"),
+    count(result.asks, "invoked_us")
+end
+
 ---Returns the steps that led to the violation.
 ---@param result moonclave.sim.result  with strikes and asks
 ---@return { time_us: integer?, text: string }[]
 function M.steps(result)
   local violation = result.violation
   local lines, waiting = {}, {}
-  local until_us = violation.time_us and violation.time_us > 0 and violation.time_us
-    or math.huge
+  local until_us = end_us(violation)
 
   if result.nodes and not result.story then
     lines[1] = {

@@ -2,6 +2,7 @@
 -- the requests of unreliable workers (../runner/sim).
 local collections = require "moonclave.base.collections"
 local crypto = require "moonclave.kit.sim.crypto"
+local error_text = require "moonclave.kit.linearizable.values".error_text
 local fronts = require "moonclave.kit.sim.front"
 local history = require "moonclave.workflows.history"
 local json = require "moonclave.json"
@@ -114,8 +115,8 @@ local function actions_of_api(http, config, missing)
   return api.actions or {}
 end
 
--- Returns the actions, and a function that raises an error if one of them has needed a real node.
--- To the worker, that error is only a failed attempt.
+-- Returns the actions, and a function that raises an error if one of them has needed a real node,
+-- or if `http` has raised one. To the worker, that error is only a failed attempt.
 local function actions_of(settings, config)
   local problem
   local function missing(what)
@@ -125,8 +126,15 @@ local function actions_of(settings, config)
     ):format(what)
     error(problem, 0)
   end
+  local function http(call)
+    local fine, answer = xpcall(settings.http, error_text, call)
+    if fine then return answer end
+    problem = answer
+    error(problem, 0)
+  end
+
   local actions = collections.merge(
-    settings.http and actions_of_api(settings.http, config, missing) or {},
+    settings.http and actions_of_api(http, config, missing) or {},
     settings.actions
   )
   return actions, function() return problem and error(problem, 0) end

@@ -204,6 +204,13 @@ describe("examples/orders", function()
       "paid %-?%d times", -- The refund is not idempotent either.
     },
     {
+      "an assertion that fails in the simulated service",
+      "sim.lua",
+      "http = payment_service",
+      "http = function() assert(false, 'odd') end",
+      "scenario_runs.*sim.lua:%d+: odd",
+    },
+    {
       "a missing compensation",
       "fsm.lua",
       'compensation = "refund"',

@@ -139,22 +139,26 @@ describe("moonclave sim", function()
     assert.matches("--coverage: /none/lcov.info: ", complaint, 1, true)
   end)
 
-  it("reports a command that always fails", function()
-    local app = os.tmpname()
-    local file <close> = assert(io.open(app .. ".lua", "w"))
-    file:write(
-      "return { commands = { put = function(state) state.totals.n = 1 end, "
-        .. "ok = function() end } }"
+  it("names a Lua error that guessed arguments may have caused, and passes", function()
+    local folder <close> = shell.folder()
+    shell.write(
+      folder.path .. "/fsm.lua",
+      "return { commands = { put = function(state, args) state.key = args.key .. '!' end,\n"
+        .. "never = function() error { code = 'no' } end } }"
     )
-    file:flush()
-    local code, text = run("sim " .. app .. ".lua --seeds 1 --nodes 3")
-    os.remove(app)
-    os.remove(app .. ".lua")
-    assert.equal(0, code)
+    local text = expect.exit(
+      0,
+      run(
+        ("sim '%s' --seed 3 --replay 'nodes=1 clients=8 us=1500000 faults=none'"):format(folder)
+      )
+    )
     assert.matches(
-      ": every command put fails, (%d+) of %1: fsm.lua:1: attempt to index a nil value "
-        .. "%(field 'totals'%)%. Its arguments are made up: write real ones in a "
-        .. "sim.lua\n%d+ raft steps",
+      ": the command put fails in seed 3: fsm.lua:1: attempt to concatenate .*: declare them",
+      text
+    )
+    assert.matches(
+      ": every command never is rejected, (%d+) of %1: [%a ]+ %(no%)%. Its arguments are "
+        .. "made up: write real ones in a sim.lua\n%d+ raft steps",
       text
     )
   end)

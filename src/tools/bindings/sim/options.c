@@ -26,13 +26,21 @@ static lua_State *begin_call(const struct simulation *self, const char *name)
     return NULL;
 }
 
-/* Calls a function in protected mode. Returns false, and keeps the error for the running method, if
- * it raises. */
+/* Calls a function in protected mode. Returns false if it raises. A violation then ends the run,
+ * and any other error is kept for the running method. */
 static bool end_call(struct simulation *self, int arguments, int results)
 {
-    self->failed = lua_pcall(self->L, arguments, results, 0) != LUA_OK;
-    if (self->failed) lua_setiuservalue(self->L, 1, USER_FAILURE);
-    return !self->failed;
+    lua_State *L = self->L;
+    if (lua_pcall(L, arguments, results, 0) == LUA_OK) return true;
+
+    const int error = lua_gettop(L);
+    self->failed = !lua_istable(L, error) || lua_getfield(L, error, "invariant") != LUA_TSTRING;
+    const bool is_kept =
+        self->failed || sim_violate(self->sim, lua_tostring(L, -1), field_text(L, error, "detail"));
+    lua_settop(L, error);
+    if (is_kept) lua_setiuservalue(L, 1, self->failed ? USER_FAILURE : USER_VIOLATION);
+    lua_settop(L, error - 1);
+    return false;
 }
 
 void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_ask *ask)
@@ -151,22 +159,34 @@ static void on_applied(void *context, uint64_t number, uint64_t index, uint64_t 
     end_call(context, 3, 0);
 }
 
-/* state(index, state, health) -> true, or false and why */
-static bool on_state(void *context, uint64_t index, struct slice state, struct slice health,
-                     char *why, size_t why_size)
+static void on_state(void *context, uint64_t index, struct slice state, struct slice health)
 {
     lua_State *L = begin_call(context, "state");
-    if (!L) return true;
+    if (!L) return;
     push_u64(L, index);
     push_data(L, state);
     value_push_bytes(L, health);
-    if (!end_call(context, 3, 2)) return true;
-    bool is_true = lua_toboolean(L, -2);
-    if (!is_true)
-        snprintf(why, why_size, "%s",
-                 lua_isstring(L, -1) ? lua_tostring(L, -1) : luaL_typename(L, -1));
-    lua_pop(L, 2);
-    return is_true;
+    end_call(context, 3, 0);
+}
+
+static void on_timer_failed(void *context, struct slice command, struct slice reply)
+{
+    lua_State *L = begin_call(context, "timer_failed");
+    if (!L) return;
+    push_slice(L, command);
+    push_data(L, reply);
+    end_call(context, 2, 0);
+}
+
+static void on_changed(void *context, uint64_t index, struct slice changes, struct slice sql)
+{
+    lua_State *L = begin_call(context, "changed");
+    if (!L) return;
+    lua_pushvalue(L, 1);
+    push_u64(L, index);
+    push_slice(L, changes);
+    push_slice(L, sql);
+    end_call(context, 4, 0);
 }
 
 static void on_struck(void *context, uint64_t number, const char *kind, uint64_t at_us,
@@ -344,6 +364,8 @@ void simulation_read_options(lua_State *L, struct simulation *self)
     read_workload(L, self);
     options->extension = simulation_extension;
     simulation_read_extra(L, options);
+    options->timer_failed = on_timer_failed;
+    if (has_field(L, 2, "changed")) options->changed = on_changed;
     if (has_field(L, 2, "struck")) options->struck = on_struck;
     if (has_field(L, 2, "moment")) options->moment = on_moment;
     if (options->manual && has_field(L, 2, "front")) options->front = &simulation_front;

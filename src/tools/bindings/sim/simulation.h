@@ -20,6 +20,7 @@ enum {
     USER_FAULTS,
     USER_ASKS,
     USER_EXTRA,
+    USER_VIOLATION, /* the table that a callback has raised to end the run */
     USER_FAILURE,
     USER_VALUES = USER_FAILURE
 };

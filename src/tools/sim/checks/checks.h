@@ -29,6 +29,7 @@ struct sim_history {
     struct sim_record *records; /* by index */
     size_t count, capacity;
     raft_index applied; /* the highest index whose record has a term */
+    raft_index changed; /* the highest index that the observer `changed` has seen */
 };
 
 /* Returns the record of an index, which is empty at first. It is valid until the next call. */

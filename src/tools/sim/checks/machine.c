@@ -169,6 +169,8 @@ static enum error_code checked_fire(void *context, const struct machine_entry *e
 {
     struct sim_machine *machine = context;
     struct sim_node *node = machine->node;
+    const struct sim_options *options = &node->sim->options;
+    const size_t before = reply->size;
     enum error_code code = machine->inner.fire(machine->inner.context, entry, skip, timer, reply);
     machine->fired = entry->index;
     if (code == ERROR_TIMEOUT) return code;
@@ -177,6 +179,8 @@ static enum error_code checked_fire(void *context, const struct machine_entry *e
     if (timer->due_ms > entry->time_ms)
         violation_report(node->sim, node, "timer_on_time", "a timer fires early at %llu",
                          (unsigned long long)entry->index);
+    if (code == ERROR_COMMAND_FAILED && options->timer_failed)
+        options->timer_failed(options->context, timer->command, buffer_from(reply, before));
     return code;
 }
 
@@ -328,7 +332,16 @@ static const struct state *checked_state(void *context)
 static struct slice checked_changes(void *context, uint64_t index)
 {
     struct sim_machine *machine = context;
-    return machine->inner.changes(machine->inner.context, index);
+    struct sim *sim = machine->node->sim;
+    const struct slice changes = machine->inner.changes(machine->inner.context, index);
+    if (!sim->options.changed || index <= sim->history.changed) return changes;
+
+    sim->history.changed = index;
+    const struct slice sql = fsm_sql(machine->fsm);
+    if (sql.size > 0 || changes.size > 0)
+        sim->options.changed(sim->options.context, index, changes,
+                             checked_pending(machine).fills.running > 0 ? (struct slice){0} : sql);
+    return changes;
 }
 
 static struct slice checked_replaced_schema(void *context)

@@ -22,6 +22,13 @@ void violate_with(struct sim *sim, const struct sim_node *node, const char *inva
     RECORD(sim, node, violation, .text = text);
 }
 
+bool sim_violate(struct sim *sim, const char *invariant, const char *detail)
+{
+    const bool is_first = sim->result.ok;
+    violation_report(sim, NULL, invariant, "%s", detail);
+    return is_first;
+}
+
 void violation_report(struct sim *sim, const struct sim_node *node, const char *invariant,
                       const char *format, ...)
 {

@@ -1,13 +1,16 @@
 /*
  * A node's SQL tables: the real writer on a lossy disk of its own, which exists from the first job
- * on. Jobs take time, meet a full disk, and fail or crash at any call.
+ * on. Jobs take time, meet a full disk, and fail or crash at any call. The copy on which the app's
+ * invariants run has the same writer, without delays or faults.
  */
 #include "tools/sim/disk/internal.h"
 
 #include "base/memory.h"
+#include "node/tables/reading/reader.h"
 #include "node/tables/tables.h"
 #include "tools/sim/disk/vfs_lossy.h"
 
+#include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -27,22 +30,28 @@ static void schedule(struct sim_node *node, unsigned lane)
     world_push_to(node, delay_us, EVENT_TABLES, lane);
 }
 
+/* Creates the writer, and its disk if there is none yet. */
+static void begin_writer(struct sim_sql *tables, uint64_t seed)
+{
+    if (!tables->vfs) {
+        static unsigned made; /* names are global in SQLite, and no run depends on them */
+        snprintf(tables->name, sizeof tables->name, "tables-%u", ++made);
+        tables->vfs = vfs_lossy_new(tables->name, seed);
+    }
+    tables->store = tables_writer_new(&(struct tables_writer_options){.folder = SIM_SQL_FOLDER,
+                                                                      .context = tables->vfs,
+                                                                      .vfs = tables->name,
+                                                                      .rename = rename_file});
+}
+
 void sql_note(void *context, const struct sql_job *job)
 {
     struct sim_node *node = node_port(context);
     if (!node) return;
 
     struct sim_sql *tables = &node->disk.tables;
-    if (!tables->vfs) {
-        static unsigned made; /* names are global in SQLite, and no run depends on them */
-        snprintf(tables->name, sizeof tables->name, "tables-%u", ++made);
-        tables->vfs = vfs_lossy_new(tables->name, world_draw(node->sim, STREAM_SQL, UINT64_MAX));
-    }
     if (!tables->store)
-        tables->store = tables_writer_new(&(struct tables_writer_options){.folder = SIM_SQL_FOLDER,
-                                                                          .context = tables->vfs,
-                                                                          .vfs = tables->name,
-                                                                          .rename = rename_file});
+        begin_writer(tables, tables->vfs ? 0 : world_draw(node->sim, STREAM_SQL, UINT64_MAX));
 
     struct sql_lane *lane = &tables->lanes[job->file == SQL_QUEUE];
     lane->queue = memory_grow(lane->queue, lane->count, &lane->capacity, sizeof *lane->queue);
@@ -140,6 +149,33 @@ void sql_end_process(struct sim_node *node)
         while (lane->count > 0)
             work_free(&lane->queue[--lane->count]);
     }
+}
+
+/* ---- the private copy ---- */
+
+static void run_on_copy(struct sim_sql *copy, enum sql_kind kind, struct slice changes)
+{
+    struct sql_report report = {0};
+    const struct sql_job job = {.kind = kind, .position.index = ++copy->index, .bytes = changes};
+    tables_writer_run(copy->store, &job, &report);
+    assert(report.error.code == ERROR_OK); /* The machine has checked the changes. */
+    buffer_deinit(&report.bytes);
+}
+
+void sim_select(struct sim *sim, struct slice changes, struct slice select,
+                struct select_outcome *outcome)
+{
+    struct sim_sql *copy = &sim->rows;
+    if (!copy->store) {
+        begin_writer(copy, sim->options.seed);
+        run_on_copy(copy, SQL_OPEN, changes);
+    }
+    if (changes.size > 0) run_on_copy(copy, SQL_WRITE, changes);
+
+    vfs_lossy_seed_sqlite(copy->vfs);
+    sql_select_on(tables_writer_connection(copy->store), select, sim->plan.settings.value_bytes_max,
+                  outcome);
+    vfs_lossy_seed_sqlite(NULL);
 }
 
 void sql_deinit(struct sim_sql *tables)

@@ -295,8 +295,8 @@ void clients_on_submit(struct sim *sim, struct sim_event *event)
         .provenance = op->provenance,
     };
     trace_event(sim, TRACE_SUBMIT, node->number, event->number, op->body_hash);
-    TRACE(sim, node, "client %u asks %" PRIu64 ": %s%s, floor %" PRIu64, op->client, event->number,
-          kind_text(op),
+    TRACE(sim, node, "client %u asks %" PRIu64 ": %s%s, floor %" PRIu64, op->client + 1,
+          event->number, kind_text(op),
           op->consistency == CONSISTENCY_STALE   ? ", stale"
           : op->consistency == CONSISTENCY_LEASE ? ", lease"
                                                  : "",
@@ -393,17 +393,13 @@ void clients_check_state(struct sim_node *node, raft_index index)
     struct sim *sim = node->sim;
     const struct sim_workload *workload = sim->options.workload;
     struct buffer *state = &sim->clients.state;
-    char why[384] = "";
     if (!workload || !workload->state) return;
     buffer_clear(state);
     node->machine.inner.encode(node->machine.inner.context, state);
     struct buffer health = {0};
     fsm_health(node->machine.fsm, node->machine.clock_ms, &health);
-    const bool is_true = workload->state(workload->context, index, buffer_slice(state),
-                                         buffer_slice(&health), why, sizeof why);
+    workload->state(workload->context, index, buffer_slice(state), buffer_slice(&health));
     buffer_deinit(&health);
-    if (!is_true)
-        violation_report(sim, node, "app_invariant", "after index %" PRIu64 ": %s", index, why);
 }
 
 void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body)

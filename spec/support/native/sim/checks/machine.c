@@ -310,7 +310,7 @@ static struct slice checked_changes(void *context, uint64_t index)
 {
     struct sim_machine *machine = context;
     check_alone(machine, "the changes of rows are read");
-    struct slice changes = machine->inner.changes(machine->inner.context, index);
+    struct slice changes = machine_checker.changes(machine, index);
     rows_changed(machine->node, index, changes);
     return changes;
 }
