@@ -484,7 +484,7 @@ describe("in a cluster", function()
     shell.write(folder.path .. "/fsm.lua", source(ON_END))
     shell.write(
       folder.path .. "/sim.lua",
-      "return { modules = { leases = true, locks = false } }"
+      "return { modules = { leases = true, locks = false }, weights = { forget_ttl = 0 } }"
     )
     sim.check(folder.path, { seeds = 1 })
   end)
