@@ -28,7 +28,13 @@ local MISTAKES = {
     "pcall(book, state, command.to,",
     "conserved",
   },
-  { "chat", "lets everybody into a room", "room.members[me(state, ctx)] and ", "", "model" },
+  {
+    "chat",
+    "lets everybody into a room",
+    "room.members[me(state, ctx)] and ",
+    "state.people[me(state, ctx)] and ",
+    "model",
+  },
   { "chat", "keeps empty rooms", "state.rooms[room.id] = nil", "", "listed" },
   {
     "chat",
