@@ -68,6 +68,8 @@ local function depends_on_user(files, served)
   for path, text in pairs(tree.with_rocks(files)) do
     readers[path] = not path:find "^moonclave/" and text:find("user", 1, true) and text or nil
   end
+  -- Without fsm.lua, the files that it shares with these scripts would count as theirs alone.
+  readers["api.lua"], readers["policy.lua"] = nil, nil
   local program = programs.of(readers)
   for _, node in ipairs(program.loadable.nodes) do
     if node.key == "user" and program:name_of(node) == "ctx.user" then return true end

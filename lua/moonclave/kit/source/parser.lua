@@ -34,11 +34,10 @@ local M = {}
 
 -- ---- tokens ----
 
-local ESCAPED = { n = "\n", t = "\t", r = "\r", a = "\a", b = "\b", f = "\f", v = "\v" }
-
--- Returns the value of a short string. Numeric escapes stay as they are: no rule needs them.
-local function unescape(text)
-  return (text:gsub("\\(.)", function(letter) return ESCAPED[letter] or letter end))
+-- Returns the value of a string in quotes. A malformed one keeps its escapes.
+local function unquote(literal)
+  local chunk = literal:find("\\", 1, true) and load("return " .. literal, "=", "t", {})
+  return chunk and chunk() or literal:sub(2, -2)
 end
 
 local function long_bracket(text, at)
@@ -63,7 +62,7 @@ local function scan(text, at)
     while last <= #text and text:sub(last, last) ~= first do
       last = text:find("[\"'\\]", last + (text:sub(last, last) == "\\" and 2 or 1)) or #text + 1
     end
-    return "string", last, unescape(text:sub(at + 1, last - 1))
+    return "string", last, unquote(text:sub(at, last))
   elseif first == "[" and long_bracket(text, at) then
     local last, opening = long_bracket(text, at)
     return "string", last, (text:sub(at + opening, last - opening):gsub("^\n", ""))
@@ -82,6 +81,7 @@ end
 ---@param text string
 ---@return table
 function M.tokens(text)
+  text = text:gsub("\r\n?", { ["\r"] = "\n" }) -- A carriage return alone also ends a line.
   local list = { comments = {} }
   local at = text:find "^#" and (text:find("\n", 1, true) or #text + 1) or 1
   local line, line_end = 1, text:find("\n", 1, true)
@@ -419,7 +419,8 @@ end
 ---@return string? problem
 function M.find_other_encoding(text)
   for _, token in ipairs(utf8.len(text) and {} or M.tokens(text)) do
-    if not utf8.len(token.text) then
+    local last = token.type == "string" and select(2, scan(text, token.offset))
+    if last and not utf8.len(text:sub(token.offset, last)) then
       return token.line, "this string is not UTF-8: save the file as UTF-8"
     end
   end

@@ -379,11 +379,11 @@ local function link_call(self, node)
 end
 
 -- Takes lists of paths, and keeps their order.
-local function script_of(self, files, ...)
+local function script_of(self, trees, ...)
   local script = { files = {}, has = {}, nodes = {}, stored = {} }
   for _, paths in ipairs { ... } do
     for _, path in ipairs(paths) do
-      local file = not script.has[path] and tree.parse(path, files[path])
+      local file = not script.has[path] and trees[path]
       if file then
         script.has[path], self.roots[path] = true, file.root
         table.insert(script.files, file)
@@ -412,10 +412,16 @@ local link = remembered(function(_, files)
     collections.keys(files),
     function(path) return not of_others[path] end
   )
-  self.fsm, self.api = script_of(self, files, of_fsm), script_of(self, files, of_api)
-  self.all = script_of(self, files, of_api, of_fsm)
-  self.loadable = script_of(self, files, of_fsm, rest)
-  local nodes = script_of(self, files, of_api, of_fsm, rest).nodes
+
+  -- The scripts must share their nodes, and tree.parse forgets some trees of a large app.
+  local trees = {}
+  for path, text in pairs(files) do
+    trees[path] = tree.parse(path, text)
+  end
+  self.fsm, self.api = script_of(self, trees, of_fsm), script_of(self, trees, of_api)
+  self.all = script_of(self, trees, of_api, of_fsm)
+  self.loadable = script_of(self, trees, of_fsm, rest)
+  local nodes = script_of(self, trees, of_api, of_fsm, rest).nodes
 
   -- The second pass knows the tables that a later file assigns.
   for _ = 1, 2 do

@@ -1,4 +1,6 @@
 -- The trees on which the rules of `moonclave check` follow branches and values.
+local analyser = require "moonclave.cli.check.analyser"
+local fields = require "moonclave.kit.sim.fields"
 local tree = require "moonclave.kit.source.tree"
 
 describe("the tree of a Lua file", function()
@@ -37,6 +39,18 @@ describe("the tree of a Lua file", function()
     assert.equal(body[1].values[1], program:resolve(body[#body].values[1]))
   end)
 
+  it("gives a string the value that Lua gives it", function()
+    for _, literal in ipairs { '"p\\z\n ay"', [['\112\x61\u{79}\'']], '"a\\\nb\\\\"' } do
+      local file = tree.parse("fsm.lua", "return " .. literal)
+      assert.equal(load("return " .. literal)(), file.root.body[1].values[1].value)
+    end
+  end)
+
+  it("ends a comment and a line at a carriage return, as Lua does", function()
+    local file = tree.parse("fsm.lua", "-- a\rdo\r\n-- b\r\nend\rreturn 1")
+    assert.equal(5, file.root.body[2].line)
+  end)
+
   it("tells globals from locals, and code from strings and comments", function()
     local file = tree.parse(
       "fsm.lua",
@@ -55,5 +69,32 @@ describe("the tree of a Lua file", function()
     end
     assert.same({ "f3", "h3", "c3", "z4", "next5" }, globals)
     assert.same({ "f3", "e3", "b3", "z4", "i5" }, assigned)
+  end)
+end)
+
+describe("the linked program", function()
+  it("has the calls of an app that is larger than the cache of trees", function()
+    local function large(code) return ("%s -- %s"):format(code, ("x"):rep(600000)) end
+    local files = {
+      ["fsm.lua"] = large "require 'a' require 'b' return function() return os.time() end",
+      ["a.lua"] = large "return 1",
+      ["b.lua"] = large "return 2",
+    }
+    assert.matches("use ctx.time", analyser.apply({ files = files }, "globals")[1].text)
+  end)
+
+  it("lets a rule follow a value that is computed from each earlier one twice", function()
+    local text = "return function(h) %s cluster.command('a', { h = h + os.time() }) end"
+    local files = { ["api.lua"] = text:format(("local h = h ~ h >> 3 "):rep(60)) }
+    assert.matches("may_differ", analyser.apply({ files = files }, "retries")[1].text)
+  end)
+
+  it("gives made-up calls a user if a file that api.lua shares reads ctx.user", function()
+    local files = {
+      ["fsm.lua"] = "return { commands = require 'lib' }",
+      ["api.lua"] = "require 'lib' return { authenticate = function(r) return r.user end }",
+      ["lib.lua"] = "return { pay = function(_, _, ctx) return ctx.user.id end }",
+    }
+    assert.is_function(fields.users(files, {}))
   end)
 end)

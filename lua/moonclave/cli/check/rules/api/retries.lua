@@ -20,14 +20,16 @@ local function name_of(call) return call.name or tree.text_of(call.callee) end
 
 -- Returns the name of the function from which an expression varies, or nil. A value outside all
 -- functions is computed only once.
-local function source_of(program, node)
-  if not (node and node.within and node.within.parent) then return nil end
-  if node.variable then return source_of(program, node.variable.value) end
+local function source_of(program, node, seen)
+  if not (node and node.within and node.within.parent) or seen[node] then return nil end
+  seen[node] = true
+  local function follow(inner) return source_of(program, inner, seen) end
   local call = program.calls[node]
-  if not call then return source_of(program, node.left) or source_of(program, node.right) end
+  if node.variable then return follow(node.variable.value) end
+  if not call then return follow(node.left) or follow(node.right) end
   local name = name_of(call)
   if #call.arguments <= (VARYING[name] or -1) then return name end
-  return (name == "crypto.hex" or name == "tostring") and source_of(program, call.arguments[1])
+  return (name == "crypto.hex" or name == "tostring") and follow(call.arguments[1])
 end
 
 -- Returns true if the options have may_differ or key, or cannot be read. Tasks and actions have no
@@ -51,7 +53,7 @@ return function(app, report)
       and not is_considered(program, call)
       and tree.value_of(arguments).items
     for _, item in ipairs(items or {}) do
-      local source = item.field and source_of(program, item)
+      local source = item.field and source_of(program, item, {})
       if source then
         report(
           call.node,

@@ -4,7 +4,7 @@ local values = require "moonclave.cli.check.rules.paths.values"
 
 local field = values.field
 
-local BEYOND_TEXTS = { ["~"] = true, ["255"] = true, xff = true, xFF = true }
+local BEYOND_TEXTS = { ["~"] = true, ["\255"] = true }
 local COLUMN = "`%s` can be nil in this prefix, and the range would then read the rows of every "
   .. "`%s`: reject the call first, as with `assert(value)`, or declare the argument as required. "
   .. "If the column is an optional filter, write `or nil` after its value"
@@ -75,7 +75,6 @@ local function is_beside(part)
   if part.kind == "-" and values.name_of(part[1]) == "ctx.time" and part[2] then return true end
   if part.kind == "-" and not part[2] then part = part[1] end
   local text = values.name_of(part) or tostring(part.constant)
-  -- parser.lua leaves the digits of the escapes \255 and \xff.
   return part.kind == "+" or text:find "^math%." or BEYOND_TEXTS[text]
 end
 
