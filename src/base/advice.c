@@ -50,7 +50,7 @@ static const struct row {
     {"", ": integer overflow",
      ": the result does not fit into 64 bits. Give the argument a `max`. If the code is a hash "
      "that "
-     "must wrap around, put it into a file whose first line is `-- integers: wrap`"},
+     "must wrap around, move it to its own file, beginning with `-- integers: wrap`"},
     /* Filled and computed columns. */
     {"", "has a fill, so it cannot be cleared",
      ": write another value, or deploy the column without its fill"},

@@ -93,6 +93,7 @@ describe("an invariant", function()
       local code, text = cluster.moonclave(table.unpack(arguments))
       assert.equal(1, code)
       assert.matches("fsm.lua:5: invariants.wrong: no such table", text)
+      assert.not_matches("sim.lua", text)
     end
 
     local other <close> = cluster.new { app = app, nodes = 1 }

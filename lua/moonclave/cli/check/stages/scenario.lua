@@ -115,6 +115,7 @@ local function check(app, findings)
   if problem:sub(1, #app.path + 2) == app.path .. ": " then
     problem = problem:sub(#app.path + 3)
   end
+  if problem:find "^invariants%." then return end -- The first stage has reported it.
   -- An app may consist of tables, routes or static files.
   if problem ~= apps.NOTHING_TO_CALL or app.scenario_path then
     local file = app.path:match "%.lua$" and "fsm.lua" or "sim.lua"
