@@ -85,4 +85,37 @@ function M.filter(list, accepts)
   return accepted
 end
 
+---Returns the first item of a list, which may be nil, for which `accepts` returns true.
+---@generic T
+---@param list? T[]
+---@param accepts fun(item: T): any
+---@return T?
+function M.find(list, accepts)
+  for _, item in ipairs(list or {}) do
+    if accepts(item) then return item end
+  end
+end
+
+---Returns the results of `convert` for the items of a list, which may be nil. Results that are nil
+---are left out.
+---@param list? any[]
+---@param convert fun(item: any): any
+---@return any[]
+function M.map(list, convert)
+  local results = {}
+  for _, item in ipairs(list or {}) do
+    results[#results + 1] = convert(item)
+  end
+  return results
+end
+
+---Adds an item to the list that `lists` has for a key, and creates that list if necessary.
+---@param lists table<any, any[]>
+---@param key any
+---@param item any
+function M.add_to(lists, key, item)
+  local list = rawget(lists, key) or {}
+  lists[key], list[#list + 1] = list, item
+end
+
 return M

@@ -49,13 +49,10 @@ local function declarations_of(app)
 end
 
 local function texts_of_findings(app)
-  local texts = { objections = {}, warnings = {} }
+  local texts = {}
   for _, one in ipairs((gate.find(app))) do
-    if WARNINGS[one.rule] then
-      table.insert(texts.warnings, gate.text_of(one))
-    elseif gate.stops(one) then
-      table.insert(texts.objections, gate.text_of(one))
-    end
+    local kind = WARNINGS[one.rule] and "warnings" or gate.stops(one) and "objections"
+    if kind then collections.add_to(texts, kind, gate.text_of(one)) end
   end
   return texts
 end

@@ -1,6 +1,8 @@
 -- Merges the notes that have the same cause and the same fix, so that they do not bury the other
 -- findings of a large app. Notes are alike if they have the same rule and the same `cause`, or else
 -- the same text. A note with a `cause` also has a `subject`: the name that its text is about.
+local collections = require "moonclave.base.collections"
+
 local M = {}
 
 local MERGED_MIN = 3 -- Two notes are as easy to read as a merged one.
@@ -16,10 +18,8 @@ end
 
 -- Returns the first note of a group, with the number and the first names of the others.
 local function merged(group)
-  local first, others = group[1], {}
-  for i = 2, math.min(#group, 1 + NAMED_MAX) do
-    others[#others + 1] = name_of(group[i])
-  end
+  local first = group[1]
+  local others = collections.map(table.move(group, 2, 1 + NAMED_MAX, 1, {}), name_of)
   if #group > 1 + NAMED_MAX then others[#others + 1] = "... (--json lists all)" end
 
   local text = ("%s. The same applies to %d more: %s"):format(
@@ -36,10 +36,7 @@ end
 function M.merge(findings)
   local groups = {}
   for _, one in ipairs(findings) do
-    if one.note then
-      groups[key_of(one)] = groups[key_of(one)] or {}
-      table.insert(groups[key_of(one)], one)
-    end
+    if one.note then collections.add_to(groups, key_of(one), one) end
   end
 
   local list = {}

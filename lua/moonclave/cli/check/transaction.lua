@@ -35,10 +35,8 @@ local function describe_unknown(name, code, each)
       and (node.arguments[1] or {}).fields
   end
   if tree.has(assert(tree.parse("fsm.lua", code)).root, is_given_table) then
-    return ("%s: call the app as in command.%s{ ... }, or define it with `local`"):format(
-      text,
-      name
-    )
+    return text
+      .. (": call the app as in command.%s{ ... }, or define it with `local`"):format(name)
   end
   if name == "row" or name == "item" or name == "item_key" then
     text = text .. (each and " for " .. each or " without --each")

@@ -64,6 +64,7 @@ local function stored_kinds(job)
   return loads and modules.kinds(machine) or {}
 end
 
+-- Returns the versions of the backup's modules by name.
 local function check_modules(terminal, job, machine)
   local declared, kinds, differences = modules.versions(machine), stored_kinds(job), {}
   local stored = {}
@@ -89,22 +90,18 @@ local function check_modules(terminal, job, machine)
     fail("conflict", "the app of --app has other modules than the backup: %s. %s", list, CURE)
   end
 
-  local unknown = {}
-  for _, name in ipairs(collections.keys(modules.kinds(machine))) do
-    unknown[#unknown + 1] = not kinds[name] and name or nil
-  end
-  if not unknown[1] then return end
+  local function is_unknown(name) return not kinds[name] end
+  local unknown = collections.filter(collections.keys(modules.kinds(machine)), is_unknown)
   local text = "warning:  the backup does not tell the kinds of %s: make sure that each of these "
     .. "names is the same module as before"
-  terminal:print(text:format(table.concat(unknown, ", ")))
+  if unknown[1] then terminal:print(text:format(table.concat(unknown, ", "))) end
+  return stored
 end
 
 -- Objects to the migrations of newer modules that have had an inexact rollback, and to new steps.
-local function check_migrations(job, machine)
-  local stored, declared = inexact.versions(machine), inexact.versions(machine)
-  for name, version in tree.entries(machine, (job.reader:roots()), "_modules") do
-    stored[name] = version
-  end
+local function check_migrations(job, machine, of_modules)
+  local declared = inexact.versions(machine)
+  local stored = collections.merge(inexact.versions(machine), of_modules)
   return collections.append(
     inexact.objections(job.original.inexact, stored, declared),
     findings.in_source(job.original.bundle, job.bundle, stored, declared)
@@ -130,13 +127,11 @@ end
 
 -- Returns a copy of a schema without its retired indexes, which any deploy may drop.
 local function without_retired(tables)
+  local function is_kept(index) return not is_retired(index) end
   local copy = {}
   for name, declared in pairs(tables) do
     copy[name] = collections.merge({}, declared)
-    copy[name].named_indexes = {}
-    for _, index in ipairs(declared.named_indexes or {}) do
-      if not is_retired(index) then table.insert(copy[name].named_indexes, index) end
-    end
+    copy[name].named_indexes = collections.filter(declared.named_indexes or {}, is_kept)
   end
   return copy
 end
@@ -283,10 +278,10 @@ function M.make_backup(terminal, backup, bundle, level, folder, mask)
 
   local machine = load_app(job)
   check_version(job, machine:version())
-  check_modules(terminal, job, machine)
+  local stored = check_modules(terminal, job, machine)
   job.original = job.reader:system()
   mask:add(job.original.bundle)
-  local objections = check_migrations(job, machine)
+  local objections = check_migrations(job, machine, stored)
   job.reader:close()
 
   local path = folder .. "/backup"

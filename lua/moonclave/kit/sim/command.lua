@@ -121,20 +121,11 @@ local function print_doubts(options, app, state)
     )
   end
 
+  local advice = app.scenario_path and ""
+    or ". Its arguments are made up: write real ones in a sim.lua"
   for _, one in ipairs(tallies.never_done(state.sums.tally)) do
     if not excused[one.what] then
-      print(
-        ("%s: every %s %s, %d of %d: %s%s"):format(
-          options.app,
-          one.what,
-          one.raised and "fails" or "is rejected",
-          one.tried,
-          one.tried,
-          one.text,
-          app.scenario_path and ""
-            or ". Its arguments are made up: write real ones in a sim.lua"
-        )
-      )
+      print(("%s: %s"):format(options.app, tallies.describe(one, one.text .. advice)))
     end
   end
 end

@@ -73,4 +73,13 @@ function M.never_done(tally)
   return list
 end
 
+---Describes an element of M.never_done. `text` stands for its error.
+---@param one { what: string, tried: integer, raised: boolean }
+---@param text string
+---@return string
+function M.describe(one, text)
+  local outcome = one.raised and "fails" or "is rejected"
+  return ("every %s %s, %d of %d: %s"):format(one.what, outcome, one.tried, one.tried, text)
+end
+
 return M

@@ -5,11 +5,13 @@ local collections = require "moonclave.base.collections"
 local remembered = require "moonclave.kit.source.remembered"
 local tree = require "moonclave.kit.source.tree"
 
+local add_to = collections.add_to
+
 local M = {}
 
 local GLOBAL_LIBRARIES = collections.set { "math", "moonclave", "os", "string", "table" }
--- The functions that call their first argument, with the position of that call's first argument.
-local PROTECTORS = { pcall = 2, xpcall = 3, ["moonclave.try"] = 2 }
+---The functions that call their first argument, with the position of that call's first argument.
+M.PROTECTORS = { pcall = 2, xpcall = 3, ["moonclave.try"] = 2 }
 -- The position of ctx among the parameters of the app's own hooks.
 local CTX_POSITIONS = { init = 2, migrate = 3, on_deploy = 2 }
 local KINDS = { commands = "command ", queries = "query " }
@@ -275,10 +277,8 @@ end
 ---@param call source.call
 ---@return boolean
 function Program:may_be_own(call)
-  for _, value in ipairs(self:functions_named(call.name:sub(#"ctx." + 1))) do
-    if not value.place or value.owner.name == "ctx" then return true end
-  end
-  return false
+  local function is_own(value) return not value.place or value.owner.name == "ctx" end
+  return collections.find(self:functions_named(call.name:sub(#"ctx." + 1)), is_own) ~= nil
 end
 
 ---Returns the values of the routes. Each has its pattern as its `field`, unless that is computed.
@@ -292,11 +292,6 @@ function Program:routes()
 end
 
 -- ---- linking ----
-
-local function add_to(lists, key, item)
-  local list = rawget(lists, key) or {}
-  lists[key], list[#list + 1] = list, item
-end
 
 local function link_assignment(self, target)
   local owner = target.base and self:resolve(target.base)
@@ -367,9 +362,9 @@ local function link_call(self, node)
     callee = member_of(self, self:resolve(callee), node.method) or {}
   else
     local name = self:name_of(callee)
-    if PROTECTORS[name] and node.arguments[1] then
+    if M.PROTECTORS[name] and node.arguments[1] then
       call.protector, callee = name, node.arguments[1]
-      call.arguments = { table.unpack(node.arguments, PROTECTORS[name]) }
+      call.arguments = { table.unpack(node.arguments, M.PROTECTORS[name]) }
     end
     call.name = self:name_of(callee)
     link_method(self, call)
@@ -438,10 +433,7 @@ local link = remembered(function(_, files)
   end
 
   for _, script in ipairs { self.fsm, self.api, self.all, self.loadable } do
-    script.calls = {}
-    for _, node in ipairs(script.nodes) do
-      script.calls[#script.calls + 1] = self.calls[node]
-    end
+    script.calls = collections.map(script.nodes, function(node) return self.calls[node] end)
   end
   return self
 end)

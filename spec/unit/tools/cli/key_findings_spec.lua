@@ -316,7 +316,7 @@ describe("check, for a function with ten times as many branches,", function()
         ),
     }
     local program = require "moonclave.kit.source.program".of(files)
-    local app = { program = program, served = {}, sql = { tables = {} } }
+    local app = { program = program, served = {}, modules = {}, sql = { tables = {} } }
     follow_paths(app, function() end)
 
     collectgarbage "stop"

@@ -2,8 +2,10 @@
 -- access rules, from ../../../worker/access.lua: { commands, queries, routes }, each a rule by
 -- name.
 local Rule = require "moonclave.worker.rule"
+local collections = require "moonclave.base.collections"
 local is_review = require "moonclave.cli.stored.modules".is_review
 local names = require "moonclave.base.names"
+local reporter = require "moonclave.cli.check.reporter"
 
 local M = {}
 
@@ -30,17 +32,14 @@ end
 
 -- Returns lists of the names that have the same `rule` and `was`, the most open first.
 local function groups_of(entries, rules)
-  local groups, sorted = {}, {}
+  local groups = {}
   for _, entry in ipairs(entries) do
     local key = sort_key(entry.rule) .. " " .. sort_key(entry.was or "internal")
     local is_ambiguous = entry.kind == "queries" and rules.commands[entry.name]
     groups[key] = groups[key] or { rule = entry.rule, was = entry.was }
     table.insert(groups[key], entry.name .. (is_ambiguous and " (the query)" or ""))
   end
-  for i, key in ipairs(names.of(groups)) do
-    sorted[i] = groups[key]
-  end
-  return sorted
+  return collections.map(names.of(groups), function(key) return groups[key] end)
 end
 
 -- Adds the words to `lines`, after a heading. Only the first of all lines has the label.
@@ -83,27 +82,19 @@ end
 ---Returns what more callers may call under the rules `after` than under `before`, as a list of
 ---{ kind, name, rule, was }. `was` is nil for a name that `before` lacks, which nobody could call.
 function M.opened(before, after)
-  local opened = {}
-  for _, entry in ipairs(entries_of(after)) do
+  return collections.filter(entries_of(after), function(entry)
     entry.was = before[entry.kind][entry.name]
-    if not Rule.includes(entry.was or "internal", entry.rule) then
-      table.insert(opened, entry)
-    end
-  end
-  return opened
+    return not Rule.includes(entry.was or "internal", entry.rule)
+  end)
 end
 
 ---Returns what fewer callers may call under `after` than before, in the form of M.opened. A
 ---name that also gains callers is left to M.opened.
 function M.closed(before, after)
-  local closed = {}
-  for _, entry in ipairs(entries_of(before)) do
+  return collections.filter(entries_of(before), function(entry)
     entry.was, entry.rule = entry.rule, after[entry.kind][entry.name] or "internal"
-    if Rule.includes(entry.was, entry.rule) and not Rule.includes(entry.rule, entry.was) then
-      table.insert(closed, entry)
-    end
-  end
-  return closed
+    return Rule.includes(entry.was, entry.rule) and not Rule.includes(entry.rule, entry.was)
+  end)
 end
 
 local function hides_fields(declared)
@@ -174,15 +165,8 @@ function M.undeclared(rules, declare)
     local entry = declare and declare[name]
     if not needs_token(rule) and not (entry and entry.arguments) then
       local callers = rule == "user" and "every user" or "anybody"
-      table.insert(notes, {
-        file = "fsm.lua",
-        line = 0,
-        rule = "undeclared",
-        note = true,
-        text = text:format(callers, name),
-        subject = name,
-        cause = callers,
-      })
+      local more = { note = true, subject = name, cause = callers }
+      table.insert(notes, reporter.finding(nil, "undeclared", text:format(callers, name), more))
     end
   end
   return notes

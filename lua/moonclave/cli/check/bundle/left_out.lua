@@ -1,4 +1,5 @@
 -- Lists the files of an app's folder that are not deployed, for `moonclave check` and `deploy`.
+local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
 local names = require "moonclave.base.names"
 
@@ -41,8 +42,7 @@ return function(path)
     if file:find "^public/" then
       copies[#copies + 1] = file
     elseif not file:find "%.md$" and not of_tool then
-      groups[top] = groups[top] or {}
-      table.insert(groups[top], file)
+      collections.add_to(groups, top, file)
     end
   end
 

@@ -43,9 +43,7 @@ end
 
 -- Returns the views to try, each with the words that describe it. The first is the given view.
 local function situations(view)
-  local new = { role = "learner", healthy = false, stable_ms = 0, silent_ms = 0, load = 0 }
-  new.unhealthy_ms = 0
-  local ready = with(new, { healthy = true, stable_ms = view.settings.stable_ms })
+  local ready = with(NEWCOMER, { healthy = true, stable_ms = view.settings.stable_ms })
   local dead = { healthy = false, stable_ms = 0, silent_ms = view.settings.dead_ms }
   dead.unhealthy_ms = dead.silent_ms
 
@@ -55,7 +53,7 @@ local function situations(view)
       list[#list + 1] = { view = changed, when = ("if %s %s"):format(member.id, what) }
     end
     if not member.leader then
-      add("asks to join", with(with_member(view, at), { candidate = with(member, new) }))
+      add("asks to join", with(with_member(view, at), { candidate = with(member, NEWCOMER) }))
       add("is a learner", with_member(view, at, with(member, ready)))
       add("is about to stop", with_member(view, at, with(member, { leaving = true })))
       add("is drained", with_member(view, at, with(member, { drained = true })))
@@ -74,22 +72,17 @@ end
 local function made_up_view()
   local members = {}
   for i, zone in ipairs { "a", "b", "c", "a", "b" } do
-    members[i] = {
+    members[i] = with(NEWCOMER, {
       id = "n" .. i,
       address = ("10.0.0.%d:5001"):format(i),
       role = "voter",
       leader = i == 1,
       healthy = true,
       stable_ms = 60000,
-      silent_ms = 0,
-      unhealthy_ms = 0,
-      lag = 0,
-      fitness = "fit",
-      drained = false,
       rtt_ms = i == 1 and 0 or 1,
       load = 0.2,
       labels = { zone = zone },
-    }
+    })
   end
 
   return {
@@ -205,14 +198,9 @@ function M.unadmitted(bundle, leader)
   for at, member in ipairs(members) do
     local decision, why = decide(bundle, asking_to_join(leader.view, at), leader.default)
     if decision ~= true then
-      warnings[#warnings + 1] = UNADMITTED:format(
-        member.role,
-        member.id,
-        member.address,
-        decision and "would reject it" or "fails for it",
-        decision or why,
-        member.id
-      )
+      local id, outcome = member.id, decision and "would reject it" or "fails for it"
+      warnings[#warnings + 1] =
+        UNADMITTED:format(member.role, id, member.address, outcome, decision or why, id)
     end
   end
   return warnings

@@ -13,10 +13,8 @@ local M = {}
 ---@param finding moonclave.cli.check.finding
 function M.add(findings, finding)
   local function key_of(one) return one.rule .. (one.identity or one.file .. one.line) end
-  for _, one in ipairs(findings) do
-    if key_of(one) == key_of(finding) then return end
-  end
-  table.insert(findings, finding)
+  local function is_alike(one) return key_of(one) == key_of(finding) end
+  if not collections.find(findings, is_alike) then table.insert(findings, finding) end
 end
 
 ---Adds an error of the sandbox, which no arguments excuse. Returns false for any other error.
@@ -41,12 +39,7 @@ end
 ---@return string[]
 function M.check_run(run, findings)
   local text = run.divergence
-  if text then
-    M.add(
-      findings,
-      { file = "fsm.lua", line = 0, rule = "diverges", text = text, identity = "" }
-    )
-  end
+  if text then M.add(findings, reporter.finding(nil, "diverges", text, { identity = "" })) end
   return collections.filter(
     collections.keys(run.failures),
     function(name) return not M.forbidden(run.failures[name], findings) end
@@ -60,17 +53,9 @@ end
 ---@param advice string  is appended to the text
 ---@return moonclave.cli.check.finding
 function M.never_done(one, advice)
-  local finding = reporter.of_error("fsm.lua", "never done", one.text)
-  finding.identity = one.what
-  finding.text = ("every %s %s, %d of %d: %s%s"):format(
-    one.what,
-    one.raised and "fails" or "is rejected",
-    one.tried,
-    one.tried,
-    finding.text,
-    advice
-  )
-  return finding
+  local at, text = reporter.locate("fsm.lua", one.text)
+  text = tallies.describe(one, text .. advice)
+  return reporter.finding(at, "never done", text, { identity = one.what })
 end
 
 local function is_within(node, root)
@@ -135,10 +120,8 @@ end
 
 local function uses_only_state(definition)
   local inputs = collections.set { table.unpack(definition.scope.parameters, 2) }
-  return not tree.has(
-    definition,
-    function(node) return inputs[node.variable] or node.word == "..." end
-  )
+  local function is_input(node) return inputs[node.variable] or node.word == "..." end
+  return not tree.has(definition, is_input)
 end
 
 -- Returns true if other code assigns to a field that the function reads. Made-up arguments may

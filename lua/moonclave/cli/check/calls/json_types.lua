@@ -2,6 +2,7 @@
 -- same, and a map with integer keys may happen to have the keys 1..n. Also finds objects that
 -- always have those keys, and were therefore probably meant as lists.
 local collections = require "moonclave.base.collections"
+local names = require "moonclave.base.names"
 
 local M = {}
 
@@ -27,10 +28,7 @@ end
 -- tell from a list.
 local function type_of(t, count)
   local meta = getmetatable(t)
-  local has_name = false
-  for key in pairs(t) do
-    has_name = has_name or type(key) == "string"
-  end
+  local has_name = names.of(t)[1] ~= nil
   local is_object = has_name or meta and meta.__jsontype == "object"
   return is_object and "object" or "array", count == 0 or is_object and not has_name
 end

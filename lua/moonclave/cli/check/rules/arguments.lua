@@ -21,14 +21,9 @@ end
 -- results of commands in the log. The functions of api.lua reject a table after their options.
 local function check_surplus(program, call, parameters, report)
   local surplus = call.arguments[#parameters + 1]
+  if not surplus then return end
   -- A nested call or `...` may have no results.
-  if
-    not surplus
-    or surplus.kind == "call"
-    or surplus.kind == "other" and not surplus.operator
-  then
-    return
-  end
+  if surplus.kind == "call" or surplus.kind == "other" and not surplus.operator then return end
   local value = program:resolve(surplus)
   local has_options = REJECT_SURPLUS[call.name:match "^%w+"]
     and parameters[#parameters] == "options"

@@ -12,13 +12,8 @@ local TIMERS = collections.set { "ctx.after", "ctx.at", "ctx.every" }
 -- variable holds such a choice, the code may test it before it uses it, so it counts as unknown.
 local function constants_of(program, node)
   if node and node.operator == "and" then return constants_of(program, node.right) end
-  if node and node.operator == "or" then
-    return collections.append(
-      constants_of(program, node.left),
-      constants_of(program, node.right)
-    )
-  end
-  return { program:constant(node) }
+  if not node or node.operator ~= "or" then return { program:constant(node) } end
+  return collections.append(constants_of(program, node.left), constants_of(program, node.right))
 end
 
 -- Returns the set of the names that the state machine passes to fsm.has, or reads from

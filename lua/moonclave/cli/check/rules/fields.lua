@@ -6,6 +6,7 @@ local names = require "moonclave.base.names"
 local tree = require "moonclave.kit.source.tree"
 
 local UNDECLARED = "`%s` is always nil, because the declaration lacks it: it has %s"
+local LACKING = "%s has no `%s`: it has %s"
 local CAPITALS = "`%s` is always nil, because request.headers has lower-case names: write `%s`"
 
 local function listed(set) return next(set) and table.concat(names.of(set), ", ") or "nothing" end
@@ -18,7 +19,7 @@ local function reads_of(program, nodes)
   for _, node in ipairs(rest) do
     local parent, holder = node.parent, tree.holder_of(node)
     if parent.base == node and parent.key then
-      reads[parent.key] = collections.append(reads[parent.key] or {}, { parent })
+      collections.add_to(reads, parent.key, parent)
       assigned[parent.key] = assigned[parent.key] or parent.new_value
     elseif holder and holder.assigned and not holder.assigned[1] then
       collections.append(rest, program.uses[holder])
@@ -95,11 +96,7 @@ local function check_modules(program, report)
       or module == "moonclave" and not program.fsm.has[node.path] and module
     local functions = title and annotations.FILES[module] and functions_of(module)
     if functions and not functions[node.key] then
-      report(
-        node,
-        "name",
-        ("%s has no `%s`: it has %s"):format(title, node.key, listed(functions))
-      )
+      report(node, "name", LACKING:format(title, node.key, listed(functions)))
     end
   end
 end

@@ -13,10 +13,6 @@ local NOT_SERVED = "this folder is not served, because letter case counts: renam
 local SECRETS = "this file would go into the log and into every backup: name secrets in "
   .. "api.secrets, or rename the file if it has none"
 
----@param path string
----@return boolean
-local function is_source(path) return (path:find "%.lua$" or path:find "%.md$") ~= nil end
-
 ---@param app check.app
 ---@param report check.report
 return function(app, report)
@@ -35,11 +31,12 @@ return function(app, report)
 
   for _, path in ipairs(paths) do
     local lower, at = path:lower(), { path = path, line = 0 }
+    local is_source = path:find "%.lua$" or path:find "%.md$"
     if lower == "secrets.lua" and files[path] then
       report(at, "file name", SECRETS)
     elseif wanted[lower] and wanted[lower] ~= path and not loaded[path] then
       report(at, "file name", NOT_LOADED:format(wanted[lower]))
-    elseif lower:find "^public/" and not path:find "^public/" and not is_source(path) then
+    elseif lower:find "^public/" and not path:find "^public/" and not is_source then
       report({ path = path:match "^[^/]*/", line = 0 }, "file name", NOT_SERVED)
     end
   end

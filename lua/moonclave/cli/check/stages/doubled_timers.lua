@@ -23,9 +23,7 @@ local function command_of(_, timer) return timer.command end
 local function grouped(machine, identity)
   local groups = {}
   for timer in system_root.timers(machine) do
-    local key = identity(machine, timer)
-    groups[key] = groups[key] or {}
-    table.insert(groups[key], timer)
+    collections.add_to(groups, identity(machine, timer), timer)
   end
   return groups
 end
@@ -78,9 +76,8 @@ local function position_of(program, command)
   end)
   for _, hook in ipairs { "on_deploy", "migrate" } do
     local reached = program:reach(program.fsm.named[hook])
-    for _, call in ipairs(calls) do
-      if reached[call.node] then return call.node end
-    end
+    local call = collections.find(calls, function(one) return reached[one.node] end)
+    if call then return call.node end
   end
   return calls[1] and calls[1].node
 end

@@ -49,11 +49,8 @@ return function(app, findings)
 
   local has_run, run = pcall(function()
     local new = replay.new(app, is_continued)
-    return new:play(
-      scenario,
-      entries * effort,
-      function() return new.steps > TOTAL_STEPS * effort end
-    )
+    local function is_enough() return new.steps > TOTAL_STEPS * effort end
+    return new:play(scenario, entries * effort, is_enough)
   end)
   if not has_run then return end
   failing.check(run, app, findings)

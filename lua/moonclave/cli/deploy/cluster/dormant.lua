@@ -129,18 +129,16 @@ function M.references(tables)
   return list
 end
 
+local function is_declared(column) return not schema.is_dormant_column(column.name) end
+local function has_declared_column(index) return is_declared { name = index.columns[1] } end
+
 ---Returns a stored schema without tombstones and dormant data, and whether it had dormant data.
 function M.declared(tables)
   local declared, had_any = {}, false
   for name, stored in pairs(schema.without_tombstones(tables)) do
-    local columns, named = {}, {}
-    for _, column in ipairs(stored.columns) do
-      columns[#columns + 1] = not schema.is_dormant_column(column.name) and column or nil
-    end
+    local columns = collections.filter(stored.columns, is_declared)
+    local named = collections.filter(stored.named_indexes or {}, has_declared_column)
     had_any = had_any or stored.dormant or #columns < #stored.columns
-    for _, index in ipairs(stored.named_indexes or {}) do
-      if not schema.is_dormant_column(index.columns[1]) then named[#named + 1] = index end
-    end
     if not stored.dormant then
       declared[name] = collections.merge({}, stored)
       declared[name].columns, declared[name].named_indexes = columns, named[1] and named

@@ -17,21 +17,13 @@ local M = {}
 M.REMEDY = "check the data, and repair it with `moonclave exec` before you force the deploy"
 
 local APP = ""
+local WORD = "([^%s:]*):(%d+)"
 local OBJECTION = "the migration of %s to version %s has run before, and its rollback was inexact "
   .. "or unchecked, so running it again may convert data twice. Correcting the rollback function "
   .. "does not repair the data: "
   .. M.REMEDY
 
 local function word(name, version) return ("%s:%d"):format(name, version) end
-
--- Returns an iterator over the name and the version of each migration in a record.
-local function migrations(record)
-  local next_word = record:gmatch "([^%s:]*):(%d+)"
-  return function()
-    local name, version = next_word()
-    return name, tonumber(version)
-  end
-end
 
 ---Returns the versions of a machine's app.
 function M.versions(machine)
@@ -52,10 +44,10 @@ end
 ---Returns a list of texts about the recorded migrations that lie between the versions.
 function M.objections(record, from, to)
   local repeated, list = {}, {}
-  for name, version in migrations(record) do
+  for name, digits in record:gmatch(WORD) do
+    local version = tonumber(digits)
     if version > (from[name] or version) and version <= (to[name] or 0) then
-      repeated[name] = repeated[name] or {}
-      table.insert(repeated[name], version)
+      collections.add_to(repeated, name, version)
     end
   end
   for i, name in ipairs(collections.keys(repeated)) do
@@ -71,8 +63,8 @@ end
 ---the deploy undoes, because the test cannot tell which of their rollback functions is wrong.
 function M.next_record(record, from, to, is_inexact)
   local words = {}
-  for name, version in migrations(record) do
-    if from[name] and version > math.max(from[name], to[name] or 0) then
+  for name, version in record:gmatch(WORD) do
+    if from[name] and tonumber(version) > math.max(from[name], to[name] or 0) then
       words[word(name, version)] = true
     end
   end

@@ -30,10 +30,8 @@ end
 ---leader's, or nil. `running` is nil if the running app's files are not known.
 function M.objection(running, new, own_release, leader_release)
   if own_release == leader_release then return nil end
-  local names = select_modules(
-    new,
-    function(path) return (running or {})[path] ~= new[path] end
-  )
+  running = running or {}
+  local names = select_modules(new, function(path) return running[path] ~= new[path] end)
   local text = "the cluster would get %s from this program, which is release %s, but the leader "
     .. "runs release %s: deploy with the program that the nodes run"
   return names[1] and text:format(table.concat(names, ", "), own_release, leader_release)

@@ -77,11 +77,8 @@ local function needs_of(machine, running, dormant)
   for _, module in ipairs((machine:names().modules or {}).list or {}) do
     local is_stored = (running.modules or {})[module.name]
       or dormant and dormant.modules[module.name]
-    add(
-      "the module " .. module.name,
-      "it will start without its data, if it had any",
-      is_stored
-    )
+    local effect = "it will start without its data, if it had any"
+    add("the module " .. module.name, effect, is_stored)
   end
   return needs
 end

@@ -16,6 +16,9 @@ local M = {}
 local RESPONSE_S = 2
 local RULES_UNREPORTED = "changes to the access rules are not shown, because no trial on the nodes "
   .. "has reported them"
+local SECRET_MISSING = "api.lua: the secret %s is missing on %s (set it in the node's environment, "
+  .. "or put a file of that name into the folder of --app-secrets, not as UTF-16)"
+local SECRET_UNKNOWN = "api.lua needs the secret %s, and %s did not say whether it is there"
 local RULES_UNKNOWN = "the node does not know the running app's access rules, so `opens` lists "
   .. "everything that the new version allows"
 
@@ -39,23 +42,10 @@ function M.check_secrets(report, cluster, secrets, enters_level_7)
     end
 
     if lacking[1] then
-      table.insert(
-        report.problems,
-        (
-          "api.lua: the secret %s is missing on %s (set it in the node's environment, or "
-          .. "put a file of that name into the folder of --app-secrets, not as UTF-16)"
-        ):format(name, table.concat(lacking, ", "))
-      )
+      table.insert(report.problems, SECRET_MISSING:format(name, table.concat(lacking, ", ")))
     end
-
     if silent[1] then
-      table.insert(
-        report.warnings,
-        ("api.lua needs the secret %s, and %s did not say whether it is there"):format(
-          name,
-          table.concat(silent, ", ")
-        )
-      )
+      table.insert(report.warnings, SECRET_UNKNOWN:format(name, table.concat(silent, ", ")))
     end
   end
 end
@@ -100,22 +90,13 @@ end
 
 -- Returns the results of loading.load_scripts.
 local function load_here(found, cluster, config, machine, list)
-  local function packed(method)
-    return function() return channel.pack(cluster:rpc(method)) end
+  local ports = {}
+  for _, method in ipairs { "status", "members", "config" } do
+    ports[method] = function() return channel.pack(cluster:rpc(method)) end
   end
-  local ports = {
-    status = packed "status",
-    members = packed "members",
-    config = packed "config",
-  }
   local function problem(_, why) list[#list + 1] = why end
-  return loading.load_scripts(
-    found.bundle,
-    channel.pack(config),
-    machine:names(),
-    ports,
-    problem
-  )
+  local packed = channel.pack(config)
+  return loading.load_scripts(found.bundle, packed, machine:names(), ports, problem)
 end
 
 -- Sets found.api for a first deploy, if api.lua loads without the leader's config. Otherwise only

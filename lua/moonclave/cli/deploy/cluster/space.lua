@@ -1,5 +1,6 @@
 -- Estimates the disk space and the time that a change of the SQL tables needs. A node cannot reject
 -- a committed deploy, and writes no rows until it has made the change.
+local by_name = require "moonclave.sandbox.declaration".by_name
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local format = require "moonclave.base.format"
@@ -72,7 +73,7 @@ end
 -- Returns an SQL expression for the space that the change of a table needs for each row, or nil if
 -- it needs none. Also returns how often the change passes over the table.
 local function bytes_per_row(table_name, old, new)
-  local copies, rows, passes, kept = {}, 0, 0, {}
+  local copies, rows, passes, kept = {}, 0, 0, by_name(new.columns)
   local function add(names, count)
     for _, name in ipairs(names) do
       copies[name] = (copies[name] or 0) + count
@@ -96,9 +97,6 @@ local function bytes_per_row(table_name, old, new)
 
   local rewrites = 0 -- Dropping columns writes the whole table to the WAL.
   local nulls = {} -- A default that returns is written to the rows that lack a value.
-  for _, column in ipairs(new.columns) do
-    kept[column.name] = column
-  end
   for _, column in ipairs(old.columns) do
     if not kept[column.name] then
       rewrites, passes = 1, passes + 1
@@ -174,10 +172,8 @@ function M.shortage(cluster, what, needed, warnings)
   for i, response in ipairs(cluster.client:ask_each(addresses, "status", RESPONSE_S)) do
     local free = response.result and response.result.disk_free_bytes
     if not free then
-      table.insert(
-        warnings,
-        ("%s, and %s did not say how much it has"):format(needs, members[i].id)
-      )
+      local text = "%s, and %s did not say how much it has"
+      table.insert(warnings, text:format(needs, members[i].id))
     elseif free < needed then
       short[#short + 1] = ("%s has %s"):format(members[i].id, format.bytes(free))
     end
@@ -192,11 +188,9 @@ function M.check(cluster, tables, report, timeout)
   local measured, builds = pcall(measure, cluster, tables, timeout)
   if not measured then
     if type(builds) ~= "table" then error(builds, 0) end
-    table.insert(
-      report.warnings,
+    local text =
       "the change of the SQL tables may take long, and its disk space is not checked: "
-        .. builds.message
-    )
+    table.insert(report.warnings, text .. builds.message)
   end
   if not measured or not builds[1] then return nil end
   report.builds = builds

@@ -89,11 +89,8 @@ end
 ---@return string[]
 function M.in_substitute(deploy)
   local findings = new_fields.find(deploy)
-  collections.append(
-    findings,
-    doubled_timers.in_each_deploy(deploy.new, deploy.bundle, deploy.entry)
-  )
-  return (texts_of(findings))
+  local timers = doubled_timers.in_each_deploy(deploy.new, deploy.bundle, deploy.entry)
+  return collections.map(collections.append(findings, timers), gate.text_of)
 end
 
 -- ---- the sequence of `moonclave check` ----
@@ -190,13 +187,8 @@ function M.check_previous(found)
   if level < analyser.RANGES_LEVEL then return end
   local app = gate.load { bundle = found.bundle, level = level, with_libraries = true }
   for _, one in ipairs(analyser.apply(app, "ranges")) do
-    local text = ("at level %d, %s:%d would fail: %s"):format(
-      level,
-      one.file,
-      one.line,
-      one.text
-    )
-    table.insert(found.report.warnings, text)
+    local text = "at level %d, %s:%d would fail: %s"
+    table.insert(found.report.warnings, text:format(level, one.file, one.line, one.text))
   end
 end
 

@@ -31,10 +31,8 @@ local function expiries_of(machine, now_ms)
   for path, time_ms in system_root.expiries(machine) do
     local branch = root
     for _, key in ipairs(time_ms > now_ms and channel.unpack(path) or {}) do
-      if not branch[key] then
-        branch[key], branch[KEYS] = {}, branch[KEYS] or {}
-        table.insert(branch[KEYS], key)
-      end
+      if not branch[key] then collections.add_to(branch, KEYS, key) end
+      branch[key] = branch[key] or {}
       branch = branch[key]
     end
     if branch ~= root then branch[TIME] = time_ms end
@@ -50,12 +48,8 @@ local function extended(path, key) return collections.append({ table.unpack(path
 -- and its branch.
 local function child(side, key)
   local value, count = tree.get(side.machine, side.count ~= nil and side.value, key)
-  return {
-    machine = side.machine,
-    value = value,
-    count = count,
-    expiries = side.expiries[key] or NONE,
-  }
+  local expiries = side.expiries[key] or NONE
+  return { machine = side.machine, value = value, count = count, expiries = expiries }
 end
 
 -- Returns a key for the tables and the strings that are equal. Other values are too often alike.

@@ -57,10 +57,8 @@ end
 
 -- Returns true if the app's commands set a field of this name to nil.
 local function is_cleared(files, key)
-  for _, value in ipairs(programs.of(files).fsm.named[key]) do
-    if value.place and value.word == "nil" and not is_conversion(value) then return true end
-  end
-  return false
+  local function clears(one) return one.place and one.word == "nil" and not is_conversion(one) end
+  return collections.find(programs.of(files).fsm.named[key], clears)
 end
 
 -- Returns true if an expression gives the value of `side`, as far as the source shows that.
@@ -202,11 +200,8 @@ local function compare_rows(job, old, new, other)
       lookups = lookups + (row and 1 or 0)
       if lookups > ROWS_MAX then break end
       local key = row and key_of(tables[name], row)
-      if
-        key
-        and (old_name or not job.deleted[key[1]])
-        and not row_of(job.new, name, low, high)
-      then
+      local was_deleted = key and not old_name and job.deleted[key[1]]
+      if key and not was_deleted and not row_of(job.new, name, low, high) then
         local what = ("the table %s would lack the row %s"):format(name, printer.line(key))
         report(job, type(key[1]) == "string" and key[1] or name, what, "insert it")
         break

@@ -66,10 +66,8 @@ local function code_of(program, only_of_app)
     end
   end
   local function is_private(definition)
-    for _, use in ipairs(definition.uses) do
-      if not code[use] then return false end
-    end
-    return definition.uses[1] ~= nil
+    local function is_outside(use) return not code[use] end
+    return definition.uses[1] and not collections.find(definition.uses, is_outside)
   end
 
   include(migrations_in(program, only_of_app))
@@ -135,13 +133,8 @@ local function steps_of(program, only_of_app)
     if node.kind == "return" and (node.values[1] or {}).fields then
       add(shape_of(node.values[1]))
     end
-    if
-      node.kind == "call"
-      and not NO_STEPS[node.target.name]
-      and not calls_helper(node, code)
-    then
-      add(shape_of(node))
-    end
+    local is_step = node.kind == "call" and not NO_STEPS[node.target.name]
+    if is_step and not calls_helper(node, code) then add(shape_of(node)) end
   end
 
   for _, node in ipairs(program.fsm.nodes) do

@@ -2,6 +2,8 @@
 -- and Its Variations", 1986, section 4). For texts that have the same lines in a very different
 -- order the search stops early, and all lines between the first and the last difference count as
 -- replaced.
+local collections = require "moonclave.base.collections"
+
 local M = {}
 
 local DISTANCE_MAX = 2000
@@ -16,13 +18,7 @@ local CONTEXT = 3
 ---Lines include their newline, so that a missing one at the end is a difference.
 ---@param text string
 ---@return string[]
-local function lines_of(text)
-  local list = {}
-  for line in text:gmatch "[^\n]*\n?" do
-    list[#list + 1] = line ~= "" and line or nil
-  end
-  return list
-end
+local function lines_of(text) return text == "" and {} or collections.matches(text, "[^\n]*\n?") end
 
 ---Returns the lines from `first` to `last` that `other` has too, and their numbers. Only those can
 ---match, and a rewritten file has few of them.
@@ -33,10 +29,7 @@ end
 ---@return string[] shared
 ---@return integer[] numbers
 local function shared_lines(lines, first, last, other)
-  local is_shared, shared, numbers = {}, {}, {}
-  for _, line in ipairs(other) do
-    is_shared[line] = true
-  end
+  local is_shared, shared, numbers = collections.set(other), {}, {}
   for i = first, last do
     if is_shared[lines[i]] then
       shared[#shared + 1], numbers[#numbers + 1] = lines[i], i

@@ -1,4 +1,5 @@
 -- Compares two versions of an app: which files are new, removed or changed, and by how many lines.
+local collections = require "moonclave.base.collections"
 local credentials = require "moonclave.client.credentials"
 local diff = require "moonclave.cli.deploy.report.diff"
 local listing = require "moonclave.cli.listing"
@@ -30,13 +31,8 @@ local function join_rocks(files)
 end
 
 local function changed_paths(before, after)
-  local changed = {}
-  for _, files in ipairs { before, after } do
-    for path in pairs(files) do
-      changed[path] = before[path] ~= after[path] or nil
-    end
-  end
-  return sorted_keys(changed)
+  local paths = sorted_keys(collections.merge(collections.merge({}, before), after))
+  return collections.filter(paths, function(path) return before[path] ~= after[path] end)
 end
 
 -- Returns { change, path, lines_added, lines_removed } for each file that differs. Both arguments

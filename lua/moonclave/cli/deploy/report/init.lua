@@ -29,15 +29,30 @@ local cut = differences.cut
 local M = {}
 
 local LONG_MS = 100 -- from this duration on, the report warns that requests will wait
+local REQUESTS_WAIT = ": commands and queries wait while each node does this"
 local NOT_MEASURED = "busy or slower nodes can take several times as long"
 local RECORDS_INEXACT = "the cluster will record that this rollback is inexact: running the "
   .. "migration again will need --force, after you have repaired the data with `moonclave exec`"
+local OF_ROUND_TRIP = {
+  differs = "the rollback does not undo the migration exactly: upgrading again would change %s",
+  suspects = "the migration may be unfinished, because timers of %s are pending, and the rollback "
+    .. "changes data: make sure that it converts only the data that those timers have reached",
+  rejected = "the running version could not be deployed again: %s",
+  unchecked = "the dry run cannot check that the rollback undoes the migration, because %s",
+  skipped = "the test of the rollback leaves out the distant or endless timers of %s",
+}
 local MODULE_NAMES_MAX = 5 -- more untested commands or queries of one module are only counted
+local SIZE_GROWS = {
+  "the size also counts the cluster's own records, such as those of timers,",
+  "dormant data and rollbacks",
+}
 local UNIQUE_UNCHECKED = "the unique index %s works at once, except for a `get` of a value with "
   .. "duplicates: the existing rows will be checked after the deploy"
 local UNTIL_CORRECTED = ", first %s: `moonclave health` lists them until you correct them"
 local HAS_DUPLICATES = "the unique index %s has duplicates" .. UNTIL_CORRECTED
 local HAS_ORPHANS = "the reference %s has rows without a parent" .. UNTIL_CORRECTED
+
+local function add(lines, text, ...) lines[#lines + 1] = text:format(...) end
 
 -- ---- the table ----
 
@@ -65,11 +80,7 @@ local function summary(mask, compared, timers)
   end
 
   for _, name in ipairs(printer.sorted_keys(timers or {})) do
-    texts[#texts + 1] = ("timers of %s, %d -> %d"):format(
-      name,
-      timers[name].before,
-      timers[name].after
-    )
+    add(texts, "timers of %s, %d -> %d", name, timers[name].before, timers[name].after)
   end
   return texts[1] and table.concat(texts, "; ")
 end
@@ -82,36 +93,14 @@ end
 local function add_round_trip(report, trip, mask)
   report.rollback_damages = summary(mask, trip.damaged)
   report.round_trip_changes = summary(mask, trip.differs, trip.added_timers)
-  warn(
-    report,
-    "the rollback does not undo the migration exactly: upgrading again would change %s",
-    report.round_trip_changes
-  )
+  local function note(kind, value) warn(report, OF_ROUND_TRIP[kind], value) end
+  note("differs", report.round_trip_changes)
   if trip.is_inexact then table.insert(report.warnings, RECORDS_INEXACT) end
-
-  warn(
-    report,
-    "the migration may be unfinished, because timers of %s are pending, and the rollback changes "
-      .. "data: make sure that it converts only the data that those timers have reached",
-    trip.suspects and table.concat(trip.suspects, ", ")
-  )
-
-  warn(
-    report,
-    "the running version could not be deployed again: %s",
-    mask:rejection(trip.rejected)
-  )
-  warn(
-    report,
-    "the dry run cannot check that the rollback undoes the migration, because %s",
-    trip.unchecked
-  )
+  note("suspects", trip.suspects and table.concat(trip.suspects, ", "))
+  note("rejected", mask:rejection(trip.rejected))
+  note("unchecked", trip.unchecked)
   for _, command in ipairs(printer.sorted_keys(trip.skipped)) do
-    warn(
-      report,
-      "the test of the rollback leaves out the distant or endless timers of %s",
-      command
-    )
+    note("skipped", command)
   end
 end
 
@@ -132,8 +121,7 @@ end
 local function add_reviews(report, trial)
   for _, problem in ipairs(trial.reviews) do
     if problem.severity == "critical" then
-      report.critical = report.critical or {}
-      table.insert(report.critical, problem)
+      collections.add_to(report, "critical", problem)
     else
       table.insert(report.warnings, reviews.text(problem))
     end
@@ -249,12 +237,17 @@ end
 
 -- ---- the lines ----
 
-local function add(lines, text, ...) lines[#lines + 1] = text:format(...) end
-
 -- Adds texts, which may be nil, under a label that is shown only once.
 local function add_all(lines, label, texts)
   for i, text in ipairs(texts or {}) do
     add(lines, "%-9s %s", i == 1 and label or "", text)
+  end
+end
+
+-- The same, but repeats the label.
+local function add_each(lines, label, texts)
+  for _, text in ipairs(texts or {}) do
+    add_all(lines, label, { text })
   end
 end
 
@@ -269,9 +262,7 @@ local function add_files(lines, found)
     )
   end
   if texts[1] and found.command and not report.diff then
-    texts[#texts + 1] = ("`moonclave %s --dry-run --diff` shows the lines"):format(
-      found.command
-    )
+    add(texts, "`moonclave %s --dry-run --diff` shows the lines", found.command)
   end
   add_all(lines, "files", texts)
 end
@@ -286,47 +277,31 @@ local function add_names(lines, label, names)
   add_all(lines, label, texts)
 end
 
+local function counts_of(one)
+  return ("%d added, %d removed, %d changed"):format(one.added, one.removed, one.changed)
+end
+
 -- Returns the text for an element of report.rows.
 function M.row_counts(one)
-  return ("%s: %d added, %d removed, %d changed%s"):format(
-    one.table,
-    one.added,
-    one.removed,
-    one.changed,
-    one.incomplete and "; further rows are affected, but are too many to compare" or ""
-  )
+  local rest = one.incomplete and "; further rows are affected, but are too many to compare"
+  return ("%s: %s%s"):format(one.table, counts_of(one), rest or "")
 end
 
 local function add_state(lines, found)
   local state = found.report.state
+  local before, after = format.bytes(state.bytes_before), format.bytes(state.bytes_after)
   if count_of(state) == 0 then
-    return add(
-      lines,
-      "state     stays as it is (%s, %s, as of index %d)",
-      format.plural(found.about.items, "item"),
-      format.bytes(state.bytes_before),
-      state.index
-    )
+    local items = format.plural(found.about.items, "item")
+    local text = "state     stays as it is (%s, %s, as of index %d)"
+    return add(lines, text, items, before, state.index)
   end
 
-  add(
-    lines,
-    "state     items: %d added, %d removed, %d changed; %s -> %s (as of index %d)",
-    state.added,
-    state.removed,
-    state.changed,
-    format.bytes(state.bytes_before),
-    format.bytes(state.bytes_after),
-    state.index
-  )
+  local text = "state     items: %s; %s -> %s (as of index %d)"
+  add(lines, text, counts_of(state), before, after, state.index)
   collections.append(lines, state.first.lines)
 
   if state.added + state.changed == 0 and state.bytes_after > state.bytes_before then
-    add(
-      lines,
-      "          the size also counts the cluster's own records, such as those of timers,"
-    )
-    add(lines, "          dormant data and rollbacks")
+    add_all(lines, "", SIZE_GROWS)
   end
 
   local were_dormant = (found.status.dormant or {}).modules or {}
@@ -447,17 +422,11 @@ local function add_fills(lines, fills)
     local rest = sample.error and ", and then it fails"
       or sample.is_whole and ", which is all"
       or ""
-    add(
-      lines,
-      "fills     %s %s %s%s",
-      fill.column,
-      fill.computed == "again"
-          and ("is computed again after the deploy; changes %d of"):format(sample.differing)
-        or "after the deploy; tried on",
-      format.plural(sample.rows, "sampled row"),
-      rest
-    )
-
+    local when = fill.computed == "again"
+        and ("is computed again after the deploy; changes %d of"):format(sample.differing)
+      or "after the deploy; tried on"
+    local count = format.plural(sample.rows, "sampled row")
+    add(lines, "fills     %s %s %s%s", fill.column, when, count, rest)
     collections.append(lines, fill.first.lines)
   end
 end
@@ -470,48 +439,37 @@ local function add_access(lines, report)
 end
 
 local function add_policy(lines, policy)
-  if policy.error then return add(lines, "policy    ! %s", policy.error) end
-  for i, row in ipairs(policy.plan) do
-    local order = row.drained and "drained" or row.pin and "pinned as a " .. row.pin
+  local texts = { policy.error and "! " .. policy.error }
+  for _, row in ipairs(policy.plan or {}) do
+    local change = row.role == row.planned and row.role or row.role .. " -> " .. row.planned
+    local order = row.drained and ", drained" or row.pin and ", pinned as a " .. row.pin or ""
     add(
-      lines,
-      "%-9s %s: %s%s%s",
-      i == 1 and "policy" or "",
+      texts,
+      "%s: %s%s%s",
       row.id,
-      row.role == row.planned and row.role or row.role .. " -> " .. row.planned,
-      order and ", " .. order or "",
-      row.reason and (" (%s)"):format(row.reason) or ""
+      change,
+      order,
+      row.reason and " (" .. row.reason .. ")" or ""
     )
-    if row.obstacle then add(lines, "            ! %s", row.obstacle) end
+    if row.obstacle then add(texts, "  ! %s", row.obstacle) end
   end
+  add_all(lines, "policy", texts)
 end
 
 function M.text(found)
   local report, lines = found.report, {}
   local version = report.version
-  add(
-    lines,
-    "app       %s (%s, %s)%s",
-    report.hash,
-    report.app,
-    format.bytes(#found.bundle),
-    not report.replaces and " is the first"
-      or report.replaces == report.hash and ""
-      or (" follows %s"):format(report.replaces)
-  )
+  local follows = not report.replaces and " is the first"
+    or report.replaces == report.hash and ""
+    or " follows " .. report.replaces
+  local size = format.bytes(#found.bundle)
+  add(lines, "app       %s (%s, %s)%s", report.hash, report.app, size, follows)
 
   -- Version 0 may mean that the app failed before its version was known.
   if version and not (report.rejected and version.to == 0) then
-    add(
-      lines,
-      "version   %s",
-      version.from == version.to and version.to .. ", as before: migrate is not called"
-        or ("%d -> %d%s"):format(
-          version.from,
-          version.to,
-          version.to < version.from and ", a rollback" or ""
-        )
-    )
+    local change = version.from == version.to and ", as before: migrate is not called"
+      or " -> " .. version.to .. (version.to < version.from and ", a rollback" or "")
+    add(lines, "version   %d%s", version.from, change)
   end
 
   if report.files then add_files(lines, found) end
@@ -537,14 +495,9 @@ function M.text(found)
       collections.append(lines, one.first.lines)
     end
 
-    add(
-      lines,
-      "takes     %.1f ms here to switch versions%s",
-      report.takes_ms,
-      report.takes_ms >= LONG_MS and ": commands and queries wait while each node does this"
-        or ""
-    )
-    if report.takes_ms >= LONG_MS then add(lines, "          %s", NOT_MEASURED) end
+    local takes = ("%.1f ms here to switch versions"):format(report.takes_ms)
+    local is_long = report.takes_ms >= LONG_MS
+    add_all(lines, "takes", is_long and { takes .. REQUESTS_WAIT, NOT_MEASURED } or { takes })
 
     if version then add_commands(lines, report.tried) end
     if report.asked and found.trial.before.queries[1] then
@@ -553,9 +506,7 @@ function M.text(found)
     end
     add_untested(lines, report.tried.untested, report.untested)
     if report.timers then add_timers(lines, report.timers) end
-    for _, problem in ipairs(report.critical or {}) do
-      add(lines, "critical  %s", reviews.text(problem))
-    end
+    add_each(lines, "critical", collections.map(report.critical, reviews.text))
   end
 
   add_all(lines, "dormant", report.dormant)
@@ -565,15 +516,9 @@ function M.text(found)
   if report.fills then add_fills(lines, report.fills) end
   if report.policy then add_policy(lines, report.policy) end
 
-  for _, line in ipairs(report.logged or {}) do
-    add(lines, "it logs   %s", line)
-  end
-  for _, line in ipairs(report.warnings) do
-    add(lines, "warning   %s", line)
-  end
-  for _, line in ipairs(report.forced or {}) do
-    add(lines, "forced    %s", line)
-  end
+  add_each(lines, "it logs", report.logged)
+  add_each(lines, "warning", report.warnings)
+  add_each(lines, "forced", report.forced)
   if report.hidden then add(lines, "hidden    %s", masks.NOTE) end
   return table.concat(lines, "\n")
 end

@@ -172,11 +172,7 @@ end
 ---@param keys any[]
 ---@return any[]
 function Mask:path(keys)
-  local copy = {}
-  for i, key in ipairs(keys) do
-    copy[i] = self:key(key)
-  end
-  return copy
+  return collections.map(keys, function(key) return self:key(key) end)
 end
 
 ---Returns a copy of a value, with labels for the data in it.

@@ -50,26 +50,18 @@ local function accepts_all(job, old, new)
   if old.one_of or new.one_of then return old.one_of ~= nil end
   local is_number = old.type == "integer" or old.type == "number"
   local factor = old.type == "string" and new.type == "bytes" and CHARACTER_BYTES_MAX or 1
-  return is_within(
-    new,
-    old.min or is_number and -math.huge or 0,
-    (old.max or math.huge) * factor
-  )
+  local low = old.min or is_number and -math.huge or 0
+  return is_within(new, low, (old.max or math.huge) * factor)
 end
 
 local compare_input
 
 local function compare_field(job, path, old_record, old, new_record, new)
-  if
-    types.is_required(new_record, new) and not (old and types.is_required(old_record, old))
-  then
+  local was_required = old and types.is_required(old_record, old)
+  local was_nullable = old and not job.is_text and types.accepts_null(old)
+  if types.is_required(new_record, new) and not was_required then
     note(job, path, "is now required")
-  elseif
-    old
-    and not job.is_text
-    and types.accepts_null(old)
-    and not types.accepts_null(new)
-  then
+  elseif was_nullable and not types.accepts_null(new) then
     note(job, path, "can no longer be null")
   end
   if old then compare_input(job, path, old, new) end
@@ -86,14 +78,11 @@ function compare_input(job, path, old, new)
   if old.items then return compare_input(job, path .. "[]", old.items, new.items) end
 
   for _, name in ipairs(collections.keys(old.fields or {})) do
+    local inner = path .. "." .. name
     if new.items then
-      compare_input(job, path .. "." .. name, old.fields[name], new.items)
+      compare_input(job, inner, old.fields[name], new.items)
     elseif not new.fields[name] then
-      note(
-        job,
-        path .. "." .. name,
-        job.ignores_unknown and "is now ignored" or "is now rejected"
-      )
+      note(job, inner, job.ignores_unknown and "is now ignored" or "is now rejected")
     end
   end
 

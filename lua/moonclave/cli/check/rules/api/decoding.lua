@@ -65,10 +65,7 @@ local function is_from_client(search, node, seen)
   elseif node.kind == "call" then
     sources = sources_of_call(search.program.calls[node])
   end
-  for _, source in ipairs(sources) do
-    if is_from_client(search, source, seen) then return true end
-  end
-  return false
+  return collections.find(sources, function(one) return is_from_client(search, one, seen) end)
 end
 
 -- Returns the set of the parameters that receive a request. A handler that is registered in a way

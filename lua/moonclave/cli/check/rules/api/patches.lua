@@ -70,7 +70,7 @@ end
 local function place_of(program, pattern)
   local function is_word(node) return (node.value or ""):find "^PATCH ?/?$" end
   return program.api.named[pattern][1]
-    or collections.filter(program.api.nodes, is_word)[1]
+    or collections.find(program.api.nodes, is_word)
     or program.roots["api.lua"]
 end
 

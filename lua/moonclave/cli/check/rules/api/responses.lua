@@ -35,10 +35,8 @@ local function result_of(call, value, position)
 end
 
 local function is_variable_checked(search, variable, value)
-  for _, use in ipairs(search.program.uses[variable] or {}) do
-    if is_checked(search, moved(value, use)) then return true end
-  end
-  return false
+  local function checks(use) return is_checked(search, moved(value, use)) end
+  return collections.find(search.program.uses[variable], checks) ~= nil
 end
 
 -- Returns the place of a value in a list of expressions, or nil if the list drops it.
@@ -129,12 +127,10 @@ local function is_checked_by_workflow(program, returned)
 end
 
 local function precedes_command(program, node)
-  return tree.has(
-    node.within,
-    function(other)
-      return (program.calls[other] or {}).name == "cluster.command" and other.line >= node.line
-    end
-  )
+  return tree.has(node.within, function(other)
+    local is_command = (program.calls[other] or {}).name == "cluster.command"
+    return is_command and other.line >= node.line
+  end)
 end
 
 -- Reports the call that yields a value, unless the value is checked. If a function returns it

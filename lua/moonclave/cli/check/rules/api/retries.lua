@@ -55,12 +55,8 @@ return function(app, report)
     for _, item in ipairs(items or {}) do
       local source = item.field and source_of(program, item, {})
       if source then
-        report(
-          call.node,
-          "retry",
-          ADVICE:format(item.field, source, item.field),
-          { note = true }
-        )
+        local text = ADVICE:format(item.field, source, item.field)
+        report(call.node, "retry", text, { note = true })
       end
     end
   end

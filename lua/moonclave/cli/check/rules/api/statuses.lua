@@ -72,16 +72,12 @@ local function follows_effect(program, node, within, seen)
   local parent = node.parent
   if seen[node] or not parent or not within[node] then return false end
   seen[node] = true
-  for position = 1, (tree.position_in(parent.body, node) or 0) - 1 do
-    if leaves_effect(program, parent.body[position]) then return true end
+  local position = tree.position_in(parent.body, node)
+  for before = 1, (position or 0) - 1 do
+    if leaves_effect(program, parent.body[before]) then return true end
   end
-  if
-    parent.kind == "for"
-    and tree.position_in(parent.body, node)
-    and not exits(program, parent.body)
-  then
-    if has_effect(program, parent.body) then return true end
-  end
+  local repeats = parent.kind == "for" and position and not exits(program, parent.body)
+  if repeats and has_effect(program, parent.body) then return true end
   if parent.kind ~= "function" then return follows_effect(program, parent, within, seen) end
   for _, call in ipairs(program.callers[parent] or {}) do
     if follows_effect(program, call.node, within, seen) then return true end

@@ -6,6 +6,7 @@
 -- need every name that they mention. The app's own files may test for a name, so only their calls
 -- count. Rocks often have code for other versions of Lua, so only their calls of Moonclave count.
 local channel = require "moonclave.channel"
+local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
 local programs = require "moonclave.kit.source.program"
 local reporter = require "moonclave.cli.check.reporter"
@@ -80,11 +81,7 @@ end
 
 ---Returns those results of M.uses whose names the sandbox lacks at a compatibility level.
 function M.select(uses, level)
-  local list = {}
-  for _, use in ipairs(uses) do
-    if not exists(use.name, level) then list[#list + 1] = use end
-  end
-  return list
+  return collections.filter(uses, function(use) return not exists(use.name, level) end)
 end
 
 ---Takes a result of M.select for `level`. Returns a message if the newest level has that name.

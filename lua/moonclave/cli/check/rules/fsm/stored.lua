@@ -72,9 +72,7 @@ local function new_table_in(value)
   if value.variable and is_new_table(tree.value_of(value)) then
     return value.variable.scope.parent and value.variable or nil -- A constant is always copied.
   end
-  for _, item in ipairs(value.items or {}) do
-    if new_table_in(item) then return new_table_in(item) end
-  end
+  return collections.map(value.items, new_table_in)[1]
 end
 
 local function may_exit(node)
@@ -154,7 +152,7 @@ local function check_sharing(writes, report)
         is_shared = is_shared or not is_again and follows(earlier.node, write.node)
       end
       if is_shared then report(write.node, "shared", SHARED) end
-      stores[variable] = collections.append(stores[variable] or {}, { write })
+      collections.add_to(stores, variable, write)
     end
   end
 end
@@ -169,10 +167,8 @@ local function picks_elements(write, variable)
     is_guarded, node = is_guarded or node.kind == "if", node.parent
   end
   if node.kind ~= "for" or not is_guarded or node.values[3] then return false end
-  return not tree.has(
-    node,
-    function(part) return part.variable == variable and ORDERS[part.parent.operator] end
-  )
+  local function orders(part) return part.variable == variable and ORDERS[part.parent.operator] end
+  return not tree.has(node, orders)
 end
 
 local function check_holes(program, file, writes, report)

@@ -16,6 +16,10 @@ local UNAWAITED = "no workflow waits for the signal `%s`: they wait for %s"
 
 -- ---- compensations ----
 
+local function has_compensations(module)
+  return module.kind == "workflows" and module.version >= MODULE_VERSION
+end
+
 -- Returns false only if the source shows that the options of a call have none of OPTIONS.
 local function may_declare(program, arguments)
   local last = arguments[#arguments]
@@ -46,20 +50,14 @@ end
 ---@param app check.app
 ---@param report check.report
 function M.check_compensations(app, report)
-  local program, has_workflows = app.program, false
-  for _, module in ipairs(app.modules) do
-    has_workflows = has_workflows
-      or module.kind == "workflows" and module.version >= MODULE_VERSION
-  end
-
+  if not collections.find(app.modules, has_compensations) then return end
+  local program = app.program
   local has_own_call = program:functions_named("call")[1]
-  for _, call in ipairs(has_workflows and program.fsm.calls or {}) do
+  for _, call in ipairs(program.fsm.calls) do
     local is_step = call.method == "call"
       and (not has_own_call or (program:name_of(call.object) or call.object.name) == "flow")
-    if
-      is_step
-      and not (may_declare(program, call.given) or is_compensated_next(program, call.node))
-    then
+    local is_open = is_step and not may_declare(program, call.given)
+    if is_open and not is_compensated_next(program, call.node) then
       local action = program:constant(call.given[1])
       local subject = action and ("the call of `%s`"):format(action) or "this call"
       report(call.node, "compensation", UNSTATED:format(subject))

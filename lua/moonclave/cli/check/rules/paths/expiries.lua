@@ -51,8 +51,9 @@ local function depends_on_key(path, write)
   return false
 end
 
+---@param report check.report
 ---@return moonclave.cli.check.path_rule
-return function()
+return function(_, report)
   local rule, writes, expiries, lists, counters = {}, {}, {}, {}, {}
 
   function rule.assign(site, target, value)
@@ -80,9 +81,8 @@ return function()
 
     local is_any = place == ("%s[*]"):format(table_place)
     maps.each(site.path.marks, function(write)
-      if
-        write.place and (write.place == place or is_any and write.table_place == table_place)
-      then
+      local is_meant = write.place == place or is_any and write.table_place == table_place
+      if write.place and is_meant then
         paths.set(site.path, "marks", write, nil)
         write.is_chosen = write.is_chosen or not depends_on_key(site.path, write)
         write.expires = time and not paths.may_be_nil(site.path, time)
@@ -98,7 +98,7 @@ return function()
     return UNIQUE[values.name_of(part)] or part.kind == "index" and counters[place_of(part)]
   end
 
-  function rule.finish(report)
+  function rule.finish()
     local is_list, may_expire, always_expires = {}, {}, {}
     for _, list in ipairs(lists) do
       is_list[place_of(list) or ""] = true
@@ -106,7 +106,7 @@ return function()
     for _, expiry in ipairs(expiries) do
       local list, key = place_of(expiry.target[1]), expiry.target[2]
       if is_list[list] and type(key.constant) ~= "string" then
-        report(expiry.site, "expiring element", HOLE:format(list))
+        report(expiry.site.node, "expiring element", HOLE:format(list))
       elseif list then
         may_expire[place_of(expiry.target) or ""] = true
       end
@@ -119,13 +119,9 @@ return function()
       local place = write.place
       local replaces = always_expires[place] and not values.has(write.target[2], is_unique)
       local is_stated = write.is_chosen or write.is_new or write.site.is_migration
-      if
-        may_expire[place]
-        and write.is_open
-        and not is_stated
-        and (write.is_update or replaces)
-      then
-        report(write.site, "expiry", CLEARS:format(place))
+      local may_clear = may_expire[place] and (write.is_update or replaces)
+      if may_clear and write.is_open and not is_stated then
+        report(write.site.node, "expiry", CLEARS:format(place))
       end
     end
   end

@@ -5,7 +5,7 @@ local paths = require "moonclave.cli.check.rules.paths.path"
 local runner = require "moonclave.cli.check.rules.paths.runner"
 local values = require "moonclave.cli.check.rules.paths.values"
 
----@type (fun(served: table, tables: table): moonclave.cli.check.path_rule)[]
+---@type (fun(app: check.app, report: check.report): moonclave.cli.check.path_rule)[]
 local RULES = {
   (require "moonclave.cli.check.rules.paths.expiries"),
   (require "moonclave.cli.check.rules.paths.limits"),
@@ -25,7 +25,7 @@ local CONTEXT, STATE, field, index = values.CONTEXT, values.STATE, values.field,
 ---@field call? fun(site: moonclave.cli.check.site, name: string?, given: table[], callee: table)
 ---  of a function that is not the app's own
 ---@field succeed? fun(path: moonclave.cli.check.path)  at the end of a command
----@field finish fun(report: fun(site: moonclave.cli.check.site, rule: string, text: string))
+---@field finish? fun()  after all functions have run
 
 -- ---- the functions whose results matter ----
 
@@ -128,13 +128,8 @@ local function enter_all(run, app, state, prefix, declare)
   for _, kind in ipairs { "commands", "queries" } do
     local handlers = field(app, kind) or {}
     for _, name in ipairs(handlers.keys or {}) do
-      local declared = declare[prefix .. tostring(name.constant)] or {}
-      enter(
-        run,
-        handlers.fields[name],
-        { state, values.ARGUMENTS, CONTEXT },
-        declared.arguments
-      )
+      local declared = (declare[prefix .. tostring(name.constant)] or {}).arguments
+      enter(run, handlers.fields[name], { state, values.ARGUMENTS, CONTEXT }, declared)
     end
   end
 end
@@ -175,12 +170,8 @@ end
 ---@param subject check.app
 ---@param report check.report
 return function(subject, report)
-  local served, rules = subject.served, {}
-  for i, new in ipairs(RULES) do
-    rules[i] = new(served, subject.sql.tables)
-  end
-
-  local run, declare = new_run(subject.program.roots, rules), served.declare or {}
+  local rules = collections.map(RULES, function(new) return new(subject, report) end)
+  local run, declare = new_run(subject.program.roots, rules), subject.served.declare or {}
   start(run)
   local app = load_file(run, "fsm.lua")
   run.app = field(app, "commands") and app or run.app
@@ -195,6 +186,6 @@ return function(subject, report)
   enter_rest(run, true)
 
   for _, rule in ipairs(rules) do
-    rule.finish(function(site, name, text) report(site.node, name, text) end)
+    if rule.finish then rule.finish() end
   end
 end

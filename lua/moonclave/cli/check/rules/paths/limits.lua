@@ -1,5 +1,6 @@
 -- Finds two limits of a rate limiter that have the same name and different windows. A name has only
 -- one window, so the longer limit would never be reached.
+local collections = require "moonclave.base.collections"
 local maps = require "moonclave.cli.check.rules.paths.maps"
 local paths = require "moonclave.cli.check.rules.paths.path"
 local values = require "moonclave.cli.check.rules.paths.values"
@@ -34,11 +35,12 @@ local function conflict(later, earlier)
     and not are_exclusive(later.path, earlier.path)
 end
 
----@param served table  machine:names()
+---@param app check.app
+---@param report check.report
 ---@return moonclave.cli.check.path_rule
-return function(served)
+return function(app, report)
   local rule, limiters, takes = {}, {}, {}
-  for _, module in ipairs(served.modules and served.modules.list or {}) do
+  for _, module in ipairs(app.modules) do
     if module.kind == "limiter" and not (module.options or {}).window_ms then
       limiters[module.name .. ".take"] = module.name
     end
@@ -49,20 +51,13 @@ return function(served)
     local name = values.field(arguments, "name")
     local window = values.field(arguments, "window_ms") or WINDOW_DEFAULT
     if not (limiters[command] and name) then return end
-    local take = { site = site, module = limiters[command], name = name, window = window }
+    local take = { module = limiters[command], name = name, window = window }
     take.path = paths.copy(site.path)
     paths.set(site.path, "marks", take, true)
-    table.insert(takes, take)
-  end
-
-  function rule.finish(report)
-    for i, take in ipairs(takes) do
-      for j = 1, i - 1 do
-        if conflict(take, takes[j]) then
-          report(take.site, "limit", SHARED:format(take.module))
-        end
-      end
+    if collections.find(takes, function(earlier) return conflict(take, earlier) end) then
+      report(site.node, "limit", SHARED:format(take.module))
     end
+    table.insert(takes, take)
   end
 
   return rule

@@ -98,10 +98,11 @@ local function is_argument(value)
   return value == values.ARGUMENTS or value.kind == "index" and is_argument(value[1])
 end
 
----@param tables table  the schema, as in src/replicated/rows/schema.h
+---@param app check.app
+---@param report check.report
 ---@return moonclave.cli.check.path_rule
-return function(_, tables)
-  local rule, found, bounds, stored = {}, {}, {}, {}
+return function(app, report)
+  local rule, bounds, stored = {}, {}, {}
 
   function rule.assign(_, target)
     if parts_of(target[2]) then table.insert(stored, target) end
@@ -111,7 +112,7 @@ return function(_, tables)
     local place = values.place_of(walked)
     if not place then return end
     if may_lack(site.path, options, "prefix") and not is_argument(field(options, "prefix")) then
-      table.insert(found, { site, "prefix", PREFIX:format(name, place) })
+      report(site.node, "prefix", PREFIX:format(name, place))
     end
     for _, option in ipairs(field(options, "reverse") and { "to" } or { "to", "after" }) do
       local length = field(options, option) and length_of(field(options, option), options)
@@ -124,16 +125,14 @@ return function(_, tables)
       if name == "range" or name == "count" then
         check_options(site, name, arguments[1], given)
       elseif name == "ctx.sql.range" then
-        local columns = columns_of(tables, arguments[1].constant)
+        local columns = columns_of(app.sql.tables, arguments[1].constant)
         local column = unguarded_column(site.path, columns, given, arguments[3])
-        if column then
-          table.insert(found, { site, "prefix", COLUMN:format(column, column) })
-        end
+        if column then report(site.node, "prefix", COLUMN:format(column, column)) end
       end
     end
   end
 
-  function rule.finish(report)
+  function rule.finish()
     local shortest = {}
     for _, target in ipairs(stored) do
       local place = values.place_of(target[1]) or ""
@@ -142,11 +141,8 @@ return function(_, tables)
     for _, bound in ipairs(bounds) do
       local site, place, option, length = table.unpack(bound)
       if length < (shortest[place] or 0) then
-        report(site, "bound", BOUNDS[option]:format(place))
+        report(site.node, "bound", BOUNDS[option]:format(place))
       end
-    end
-    for _, one in ipairs(found) do
-      report(table.unpack(one))
     end
   end
 

@@ -4,6 +4,7 @@
 --
 -- None of the app's code is executed. The runner does not follow metatables, recursion or the code
 -- of rocks, and a value that it cannot follow causes no finding.
+local PROTECTORS = require "moonclave.kit.source.program".PROTECTORS
 local collections = require "moonclave.base.collections"
 local maps = require "moonclave.cli.check.rules.paths.maps"
 local paths = require "moonclave.cli.check.rules.paths.path"
@@ -19,7 +20,6 @@ local ITEMS_MAX, ROUNDS_STEPS_MAX = 16, 2000
 local DEPTH_MAX = 64
 local WORDS = { ["nil"] = NIL, ["true"] = constant(true), ["false"] = constant(false) }
 local ACCEPT_NIL = { ["not"] = true, ["=="] = true, ["~="] = true }
-local PROTECTORS = { pcall = 2, xpcall = 3, ["moonclave.try"] = 2 } -- where the arguments begin
 local ITERATORS = { ipairs = true, pairs = true, range = true }
 
 ---@class moonclave.cli.check.run
@@ -285,14 +285,9 @@ statement["return"] = function(run, node)
 end
 
 -- The state and the rows may have changed since an earlier test, but the request has not.
-local function is_of_request(value)
-  return not values.has(
-    value,
-    function(part)
-      return part.kind == "call"
-        or part.kind == "unknown" and part ~= values.CONTEXT and part ~= values.ARGUMENTS
-    end
-  )
+local function may_change(part)
+  return part.kind == "call"
+    or part.kind == "unknown" and part ~= values.CONTEXT and part ~= values.ARGUMENTS
 end
 
 -- Returns a copy of the path on which the condition has this outcome, or nil if it cannot have it.
@@ -300,7 +295,7 @@ end
 local function where(path, condition, outcome)
   if condition.kind == "not" then return where(path, condition[1], not outcome) end
   if maps.get(path.facts, condition) == not outcome and condition.kind ~= "constant" then
-    if is_of_request(condition) then return nil end
+    if not values.has(condition, may_change) then return nil end
   end
   path = paths.copy(path)
   paths.assume(path, condition, outcome)
@@ -344,13 +339,9 @@ statement["for"] = function(run, node)
     and ITERATORS[values.name_of(walk[1])]
     and walk[2]
   -- A table that the code has written out, such as a list of rules, is walked item by item.
-  local keys = walked
-    and walked.keys
-    and walked.keys[1]
-    and #walked.keys <= ITEMS_MAX
-    and run.steps < ROUNDS_STEPS_MAX
-    and walked.keys
-  for _, key in ipairs(keys and { table.unpack(keys) } or { values.unknown() }) do
+  local keys = walked and run.steps < ROUNDS_STEPS_MAX and walked.keys or {}
+  local is_unrolled = keys[1] and #keys <= ITEMS_MAX
+  for _, key in ipairs(is_unrolled and { table.unpack(keys) } or { values.unknown() }) do
     if node.values[2] then key.is_position = true end -- of a numeric loop
     local item = walked and values.index(walked, key) or nil
     run.frame.locals = setmetatable({}, { __index = locals })

@@ -1,5 +1,6 @@
 -- Finds the ranges that level 7 rejects (src/replicated/fsm/sql/reads.c): those with a `to` but no
 -- `from` on an optional column of an index. Earlier levels give them the rows without a value.
+local by_name = require "moonclave.sandbox.declaration".by_name
 local collections = require "moonclave.base.collections"
 
 local TEXT = "this range of %s has a `to` but no `from`, and %s is optional. To leave out the "
@@ -12,9 +13,8 @@ local LOWEST = { boolean = "false", bytes = '""', string = '""' }
 -- Returns the table and the index that "TABLE.INDEX" names. A module omits its own prefix.
 local function find_index(tables, path)
   local short, index_name = path:match "^([%w_]+)%.([%w_]+)$"
-  for _, name in
-    ipairs(short and (tables[short] and { short } or collections.keys(tables)) or {})
-  do
+  if not short then return nil end
+  for _, name in ipairs(tables[short] and { short } or collections.keys(tables)) do
     local is_meant = name == short or name:sub(-#short - 1) == "_" .. short
     for _, index in ipairs(is_meant and tables[name].named_indexes or {}) do
       if index.name == index_name then return tables[name], index end
@@ -24,11 +24,8 @@ end
 
 -- Returns the column of this name if the index can have rows in which it is NULL.
 local function nullable_column(declared, index, name)
-  local condition = (index.where or {})[name]
-  if condition ~= nil and condition ~= "null" then return nil end
-  for _, column in ipairs(declared.columns) do
-    if column.name == name and column.optional then return column end
-  end
+  local condition, column = (index.where or {})[name], by_name(declared.columns)[name]
+  return column and column.optional and (condition == nil or condition == "null") and column
 end
 
 -- ---- the call ----
@@ -47,10 +44,8 @@ local function lacks_from(program, options)
       return false
     end
   end
-  for _, to in ipairs(program:values_at(options, "to")) do
-    if not is_open_end(program, to) then return true end
-  end
-  return false
+  local function is_bound(to) return not is_open_end(program, to) end
+  return collections.find(program:values_at(options, "to"), is_bound)
 end
 
 -- Returns the name of the column of the index that the bounds apply to, if the source shows it.

@@ -20,24 +20,15 @@ local COMPARISONS = { "%a%s+[%w_.]*@%s*[=<>]=?%s*:" }
 local FOLDS = { "lower%s*%([%w_.%s]*@", "upper%s*%([%w_.%s]*@", "@[%s=<>]*[:%w_']*%s+collate" }
 
 local function is_used(text, column, patterns)
-  for _, pattern in ipairs(patterns) do
-    if text:find((pattern:gsub("@", "%%f[%%w_:]" .. column .. "%%f[^%%w_]"))) then
-      return true
-    end
-  end
-  return false
+  local word = "%%f[%%w_:]" .. column .. "%%f[^%%w_]"
+  return collections.find(patterns, function(one) return text:find((one:gsub("@", word))) end)
 end
 
 -- Returns the name of the table that has this name or alias, or nil.
 local function table_named(text, alias, tables)
-  for _, name in ipairs(names.of(tables)) do
-    if
-      is_used(text, name, { "@%s+" .. alias .. "%f[^%w_]", "@%s+as%s+" .. alias .. "%f[^%w_]" })
-    then
-      return name
-    end
-  end
-  return tables[alias] and alias
+  local patterns = { "@%s+" .. alias .. "%f[^%w_]", "@%s+as%s+" .. alias .. "%f[^%w_]" }
+  local function has_alias(name) return is_used(text, name, patterns) end
+  return collections.find(names.of(tables), has_alias) or tables[alias] and alias
 end
 
 -- Returns an iterator over the words that filter or order the rows of a SELECT which reads `alias`.
@@ -83,9 +74,8 @@ local function find_index(declared, column, fits)
   for _, columns in ipairs(declared.indexes) do
     all[#all + 1] = { columns = columns }
   end
-  for _, index in ipairs(all) do
-    if index.columns[1] == column.name and fits(index) then return index end
-  end
+  local function is_wanted(index) return index.columns[1] == column.name and fits(index) end
+  return collections.find(all, is_wanted)
 end
 
 local function is_plain(index) return not index.where and not index.ignore_case end
@@ -107,22 +97,14 @@ local NEGATED_TERMS = { null = "%s IS NOT NULL", one = "%s != %s", list = "%s NO
 local function term_of(values, column, terms)
   if values == "null" then return terms.null:format(column.name) end
   if values.except then return term_of(values.except, column, NEGATED_TERMS) end
-  local literals = {}
-  for i, value in ipairs(values) do
-    literals[i] = literal_of(value, column)
-  end
-  return (values[2] and terms.list or terms.one):format(
-    column.name,
-    table.concat(literals, ", ")
-  )
+  local literals = collections.map(values, function(one) return literal_of(one, column) end)
+  local term = values[2] and terms.list or terms.one
+  return term:format(column.name, table.concat(literals, ", "))
 end
 
 local function condition_of(where, columns)
-  local terms = {}
-  for i, column in ipairs(names.of(where)) do
-    terms[i] = term_of(where[column], columns[column], TERMS)
-  end
-  return table.concat(terms, " AND ")
+  local function term(name) return term_of(where[name], columns[name], TERMS) end
+  return table.concat(collections.map(names.of(where), term), " AND ")
 end
 
 -- ---- the advice for one column: each function returns a text or nil ----

@@ -95,14 +95,8 @@ local function scanned(plan, statement)
       or step.detail:match "^SEARCH ([%w_]+) USING AUTOMATIC"
     if made then own[made] = true end
     sorts = sorts or step.detail:find "TEMP B%-TREE"
-    if
-      name
-      and not own[name]
-      and not step.detail:find "CONSTANT ROW"
-      and not step.detail:find "VIRTUAL TABLE"
-    then
-      first = first or name
-    end
+    local is_stored = not (step.detail:find "CONSTANT ROW" or step.detail:find "VIRTUAL TABLE")
+    first = first or is_stored and not own[name] and name
   end
 
   local words = normalized(statement)

@@ -40,11 +40,8 @@ return function(app, report)
       local is_used = parameters[name]
         or has_check[query] and (query:find "%." or may_check(app.program, name))
       if not is_used then
-        report(
-          declaration_of(app.program, query, name),
-          "unused",
-          UNUSED:format(query, name, name)
-        )
+        local at = declaration_of(app.program, query, name)
+        report(at, "unused", UNUSED:format(query, name, name))
       end
     end
   end
