@@ -230,8 +230,8 @@ function Program:reach(starts)
   return set
 end
 
----Returns true if a function runs only while its file loads. That is the case if its name is used
----only in calls, and only from other such functions.
+---Returns true if a function runs only while its file loads. That is the case if it is used only in
+---calls, and only from other such functions.
 ---@param node table
 ---@param loading table<table, true>  functions that are known to do so; it gets more elements
 ---@return boolean
@@ -239,11 +239,11 @@ function Program:only_loads(node, loading)
   if not node.parent or loading[node] then return true end
   loading[node] = true
   local holder = tree.holder_of(node)
-  local uses = holder and self.uses[holder.variable or holder]
+  local uses = not holder and { node } or self.uses[holder.variable or holder]
   for _, use in ipairs(uses or {}) do
-    if use.parent.target ~= use or not self:only_loads(use.within, loading) then
-      return false
-    end
+    local call = self.calls[use.parent] or {}
+    local called = call.protector and use.parent.arguments[1] or use.parent.target
+    if called ~= use or not self:only_loads(use.within, loading) then return false end
   end
   return uses ~= nil
 end

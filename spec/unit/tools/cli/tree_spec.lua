@@ -89,6 +89,18 @@ describe("the linked program", function()
     assert.matches("may_differ", analyser.apply({ files = files }, "retries")[1].text)
   end)
 
+  it("knows that a function runs while its file loads, however it is called", function()
+    local function count(code)
+      local text = "local t = {} " .. code:gsub("F", "function() t.x = 1 end")
+      return #analyser.apply({ files = { ["fsm.lua"] = text } }, "variables")
+    end
+    for _, code in ipairs { "local a = (F)()", "pcall(F)", "local f = F pcall(f)" } do
+      assert.equal(0, count(code), code)
+      assert.equal(1, count("return function() " .. code .. " end"), code)
+    end
+    assert.equal(1, count "return pcall(print, F)")
+  end)
+
   it("gives made-up calls a user if a file that api.lua shares reads ctx.user", function()
     local files = {
       ["fsm.lua"] = "return { commands = require 'lib' }",
