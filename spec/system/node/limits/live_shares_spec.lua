@@ -14,7 +14,7 @@ function fsm.queries.text(state) return ("~"):rep(state.size) .. state.size end
 function fsm.queries.own(_, _, ctx) return ("~"):rep(ctx.user.id == "ann" and 1 or 1 << 20) end
 function fsm.queries.slow(state, _, ctx)
   local x = 1
-  for i = 1, 100000 do x = x * 3 + i end
+  for i = 1, 100000 do x = x % 3 + i end
   return ctx.user.id .. state.size
 end
 return fsm]]
