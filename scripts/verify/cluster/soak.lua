@@ -115,10 +115,13 @@ local function audit()
   local client = { number = 0 }
   while wait((client.number + 0.5) * options.scan_s) do
     local answer = ask(client, "GET", "/v1/query/audit")
-    if tonumber(answer.body) ~= options.accounts * 1000 then
+    if kills[1] and answer.body:find "a member was lost while it had this query" then
+      t:count "queries lost with a killed member"
+    elseif tonumber(answer.body) == options.accounts * 1000 then
+      t:count "scans"
+    else
       t:fail("a scan returned %s", answer.body)
     end
-    t:count "scans"
     client.number = client.number + 1
   end
   if client.http then client.http:close() end
