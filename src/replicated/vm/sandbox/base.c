@@ -8,6 +8,7 @@
 #include "replicated/vm/sandbox/files.h"
 #include "replicated/vm/sandbox/numbers.h"
 #include "replicated/vm/sandbox/write_guards/bytecode.h"
+#include "replicated/vm/sandbox/write_guards/overflow.h"
 #include "replicated/vm/sandbox/write_guards/reset.h"
 #include "replicated/vm/values.h"
 
@@ -282,6 +283,7 @@ int sandbox_run_file(lua_State *L, const char *name, const char *path, struct sl
     if (sandbox_load_file(L, source, lua_pushfstring(L, "@%s", path)) != LUA_OK)
         return lua_error(L);
     lua_remove(L, -2);
+    overflow_note_chunk(L, source);
     lua_pushfstring(L, "%s", name);
     lua_pushfstring(L, "%s", path);
     lua_call(L, 2, 1);

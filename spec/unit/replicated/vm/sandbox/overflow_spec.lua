@@ -182,7 +182,7 @@ describe("integer arithmetic", function()
   local function hash_in(path, head, level)
     local code, reply = run(at_level(level or 8, {
       ["fsm.lua"] = support.app("return hash(math.maxinteger)", "local hash = require 'hash'"),
-      [path] = head .. "return function(n) return n * 31 + n end",
+      [path] = head .. "return function(n) return n * '31' + n + math.abs(n + 1) * 2 end",
     }))
     return code == "ok" and reply == -32 and "wraps" or reply.message:match "integer overflow"
   end

@@ -25,14 +25,31 @@ static const char *squeeze(struct slice line, char out[static 24])
     return out;
 }
 
-bool overflow_applies(lua_State *L, struct slice text, const char *name)
+static bool says_wrap(struct slice text)
 {
     while (text.size > 0) {
         const char *line = squeeze(slice_split(&text, '\n'), (char[24]){});
-        if (strcmp(line, "--integers:wrap") == 0) return false;
+        if (strcmp(line, "--integers:wrap") == 0) return true;
         if (*line && strncmp(line, "--", 2) != 0) break;
     }
-    return is_own_file(L, name);
+    return false;
+}
+
+bool overflow_applies(lua_State *L, struct slice text, const char *name)
+{
+    return is_own_file(L, name) && !says_wrap(text);
+}
+
+/* The key is the address of the chunk's name, which its functions share and which it keeps alive.
+ * Making a string of a long name would cost steps, unless Lua happens to have it in a cache. */
+void overflow_note_chunk(lua_State *L, struct slice text)
+{
+    if (!says_wrap(text)) return;
+    lua_Debug chunk;
+    lua_pushvalue(L, -1);
+    lua_getinfo(L, ">S", &chunk);
+    lua_pushvalue(L, -1);
+    lua_rawsetp(L, LUA_REGISTRYINDEX, chunk.source);
 }
 
 static int raise_overflow(lua_State *L)
@@ -116,8 +133,10 @@ static int call_checked(lua_State *L)
     const bool has_integers = sign == '|' ? lua_isinteger(L, 1) : read_integer(L, 2, &b);
     if (has_integers && read_integer(L, 1, &a) && overflows(sign, a, b) &&
         lua_getstack(L, 1, &caller) && lua_getinfo(L, "S", &caller) &&
-        is_own_file(L, caller.source))
-        raise_overflow(L);
+        is_own_file(L, caller.source)) {
+        if (lua_rawgetp(L, LUA_REGISTRYINDEX, caller.source) == LUA_TNIL) raise_overflow(L);
+        lua_pop(L, 1);
+    }
     return lua_tocfunction(L, lua_upvalueindex(1))(L);
 }
 

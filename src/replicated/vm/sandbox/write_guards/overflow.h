@@ -22,6 +22,9 @@ constexpr int OVERFLOW_NO_NUMBER = -65535;
 
 /* Returns true if the chunk with this text and name needs the checks in this VM. */
 bool overflow_applies(lua_State *L, struct slice text, const char *name);
+/* Takes the text of the file whose chunk is on top. If that file says that it wraps, then so do the
+ * functions of overflow_open when it calls them. */
+void overflow_note_chunk(lua_State *L, struct slice text);
 
 /* Rewritten code calls these two with a number and a value. They raise if both are integers, and if
  * their difference, or their product, overflows. */
