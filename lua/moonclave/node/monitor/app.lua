@@ -8,6 +8,7 @@
 -- A problem has the fields of health.lua's problems, and also `severity`, `count` and perhaps
 -- `detail`. That of an import lists its locked SQL `tables`. Only `detail` may contain the data of
 -- users.
+local head = require "moonclave.base.format".head
 local invariants = require "moonclave.node.monitor.invariants"
 local timezones = require "moonclave.node.monitor.timezones"
 
@@ -32,9 +33,7 @@ local UNSPECIFIC_CODES =
 
 -- Returns the text as one line of valid UTF-8 with a limited length, which is safe for a terminal.
 local function printable(text)
-  if #text > TEXT_BYTES_MAX then
-    text = text:sub(1, TEXT_BYTES_MAX + 1):gsub("[^\x80-\xbf]?[\x80-\xbf]*$", "", 1) .. "..."
-  end
+  if #text > TEXT_BYTES_MAX then text = head(text, TEXT_BYTES_MAX) .. "..." end
   if not utf8.len(text) then text = text:gsub("[\x80-\xff]", "?") end
   return (text:gsub("[\0-\31\127]", " "):gsub("\xc2[\x80-\x9f]", " "))
 end

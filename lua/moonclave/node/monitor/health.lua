@@ -5,6 +5,7 @@
 -- The app's problems (app.lua) have a state of their own, "app_degraded". Restarting or replacing a
 -- node cannot cure them, so they must not look like a fault of the cluster.
 local app = require "moonclave.node.monitor.app"
+local head = require "moonclave.base.format".head
 local remedies = require "moonclave.node.monitor.remedies"
 local rules = require "moonclave.node.monitor.rules"
 local servers_of = require "moonclave.node.monitor.servers"
@@ -48,12 +49,6 @@ local function subjects_of(status)
   }
 end
 
--- Shortens a long text without cutting a UTF-8 character in two.
-local function shortened(text)
-  if #text <= TEXT_BYTES_MAX then return text end
-  return (text:sub(1, TEXT_BYTES_MAX + 1):gsub("[^\x80-\xbf]?[\x80-\xbf]*$", "", 1))
-end
-
 local function find_problems(status)
   local subjects, problems = subjects_of(status), {}
   for _, rule in ipairs(rules) do
@@ -68,7 +63,7 @@ local function find_problems(status)
         problems[#problems + 1] = {
           code = subject.code or code,
           id = subject.id,
-          text = shortened(text),
+          text = head(text, TEXT_BYTES_MAX),
           remedy = remedy,
           disables = severity == "disables",
           note = severity == "note",

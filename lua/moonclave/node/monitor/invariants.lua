@@ -4,6 +4,8 @@
 -- One node checks, and sends its results to the others every second. Any node begins to check when
 -- it has not heard from a more suitable one for a while. Two may briefly check at once, which
 -- only wastes time.
+local head = require "moonclave.base.format".head
+
 local M = {}
 
 M.ROWS_MAX = 1000 -- A check ends when it has found this many rows.
@@ -67,7 +69,7 @@ local function finish(invariant, outcome, now_ms)
   invariant.result = {
     index = invariant.index,
     rows = not body.code and body[1].n or before ~= 0 and before or nil,
-    error = body.code and body.message:sub(1, ERROR_BYTES_MAX),
+    error = body.code and head(body.message, ERROR_BYTES_MAX),
     is_slow = body.code == "timeout",
     waited_ms = 0,
   }

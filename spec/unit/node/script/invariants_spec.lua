@@ -172,6 +172,14 @@ describe("the check of invariants", function()
     end
   end)
 
+  it("cuts a long error between two characters", function()
+    local c = new(
+      1,
+      { a = { body = { code = "bad_request", message = "x" .. ("é"):rep(200) }, took_us = 0 } }
+    )
+    assert.equal("x" .. ("é"):rep(99), c.nodes[1].tracker:results().a.error)
+  end)
+
   it("says that an invariant waits for its check, as during an import", function()
     local c = new(3, { a = { took_us = 0 } })
     c.run(10)
