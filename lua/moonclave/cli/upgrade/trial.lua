@@ -29,6 +29,7 @@ local temporary_rows = require "moonclave.cli.backups.rows"
 local samples = require "moonclave.cli.deploy.calls.sample"
 local timers = require "moonclave.cli.deploy.calls.timers"
 local trials = require "moonclave.cli.deploy.trial"
+local writes = require "moonclave.cli.deploy.calls.writes"
 
 local M = {}
 
@@ -99,9 +100,6 @@ end
 
 -- The calls that are tried may not reach such a range.
 local function check_ranges(job)
-  if job.about.level >= analyser.RANGES_LEVEL or job.level < analyser.RANGES_LEVEL then
-    return
-  end
   local app = { machine = job.old, files = fsm.files(job.app.bundle), with_libraries = true }
   for _, one in ipairs(analyser.apply(app, "ranges")) do
     add(job, "problems", "%s:%d would fail: %s", one.file, one.line, one.text)
@@ -111,9 +109,6 @@ end
 -- A hash overflows with any input, but the recent calls may not include it. Made-up numbers are so
 -- small that other code does not overflow.
 local function check_overflows(job)
-  if job.about.level >= CHECKED_INTEGERS_LEVEL or job.level < CHECKED_INTEGERS_LEVEL then
-    return
-  end
   local app = {
     bundle = job.app.bundle,
     files = fsm.files(job.app.bundle),
@@ -248,10 +243,15 @@ end
 -- Tries the recent queries, and then the recent commands.
 local function compare_calls(job, new)
   local pair = { old = job.old, new = new, cache = job.cache, mask = job.mask, rows = {} }
-  local asked = job.samples and queries.try(job.samples, pair, job.entry) or { findings = {} }
+  local app = job.app.bundle
+  pair.writes = writes.begin(
+    { old = job.old, new = new, running = app, bundle = app, migrated = 0 },
+    {}
+  )
+  local asked = job.samples and queries.try(job.samples, pair, job.entry) or {}
   local tried = commands.try(trials.calls_of(job.log, job.entry), pair)
   local blocks = collections.set(commands.blocking(tried))
-  for _, one in ipairs(collections.append(asked.findings, tried.findings)) do
+  for _, one in ipairs(collections.append(asked.findings or {}, tried.findings)) do
     if one.kind == "breaks" or one.kind == "rejects" then
       add(
         job,
@@ -264,6 +264,25 @@ local function compare_calls(job, new)
         job.about.level,
         one.error
       )
+    end
+  end
+
+  -- An app that catches a new error does not fail, but answers or writes something else. Once a
+  -- call has succeeded only at the new level, that explains such differences.
+  local kinds = collections.set(collections.pluck(tried.differences, "kind"))
+  local list = (kinds.accepts or kinds.repaired) and "warnings" or "problems"
+  for _, found in ipairs { tried.writes, tried.differences, asked.differences } do
+    for _, one in ipairs(found) do
+      if one.kind == "writes" or one.text:find "^result" then
+        add(
+          job,
+          list,
+          "%s has another effect than at level %d: %s",
+          one.name,
+          job.about.level,
+          one.text
+        )
+      end
     end
   end
   note_skipped(job, tried, "call")
@@ -316,8 +335,9 @@ local function compare(job)
   }
 
   if not compare_declarations(job) then return end
-  check_ranges(job)
-  check_overflows(job)
+  local function reaches(level) return about.level < level and level <= job.level end
+  if reaches(analyser.RANGES_LEVEL) then check_ranges(job) end
+  if reaches(CHECKED_INTEGERS_LEVEL) then check_overflows(job) end
   compare_columns(job)
   compare_reviews(job)
   if job.tries_deploy then try_deploy(job) end

@@ -289,6 +289,8 @@ fsm.declare.used = { arguments = { id = "string" } }
 function fsm.commands.used(_, args) return args.id == "command" and hash(args.id) end
 fsm.declare.asked = { arguments = { id = "string" } }
 function fsm.queries.asked(_, args) return args.id == "query" and hash(args.id) end
+function fsm.commands.caught() return (pcall(hash, "text")) end
+function fsm.commands.stored(state) state.n = (state.n or 0) + (pcall(hash, "text") and 1 or 2) end
 fsm.declare.buy = { arguments = { price = "integer", count = "integer" } }
 function fsm.commands.buy(_, args) return args.price * args.count end
 return fsm]],
@@ -297,6 +299,8 @@ return fsm]],
       local function used()
         return c:http("n1", "POST", "/v1/command/used", '{"id":"command"}').body
       end
+      assert.equal(200, c:http("n1", "POST", "/v1/command/caught", "{}").status)
+      assert.equal(200, c:http("n1", "POST", "/v1/command/stored", "{}").status)
       local before = used()
       assert.equal(200, c:http("n1", "GET", "/v1/query/asked?id=query").status)
 
@@ -304,9 +308,14 @@ return fsm]],
         must(1, c, "upgrade", "check"),
         must(1, c, "upgrade", "finalize", "--yes"),
       } do
-        for _, name in ipairs { "unused fails with made%-up", " used fails in", "asked fails in" } do
+        for _, name in ipairs { "unused fails with made", " used fails in", "asked fails in" } do
           assert.matches(name .. "[^\n]*hash.lua:3: integer overflow", text)
         end
+        assert.matches(
+          "caught has another effect than at level 7: result  true %-> false",
+          text
+        )
+        assert.matches("stored has another effect than at level 7: %S*n  2 %-> 3", text)
         assert.not_matches("buy fails", text)
       end
       assert.equal(7, level_of(c))
