@@ -70,13 +70,11 @@ function rows:copy_to(target)
   end
 end
 
--- Makes the file from that of `other`, if there is one, and from changes of rows
+-- Makes the file from that of `other`, if it has one, and from changes of rows
 -- (src/replicated/rows/changes.h).
 function rows:derive(other, changes)
   self:feed ""
-  if other and other.folder then
-    other:copy_to { write = function(_, bytes) self:feed(bytes) end }
-  end
+  if other.folder then other:copy_to { write = function(_, bytes) self:feed(bytes) end } end
   replicas.new():write_rows(self.folder, changes)
   create_wal(self)
 end

@@ -223,9 +223,9 @@ describe("an invariant in the dry run", function()
   local function declared(name, sql)
     return { "", "local CENTS", ("fsm.invariants.%s = [[%s]]\nlocal CENTS"):format(name, sql) }
   end
-  local function migration(code)
-    local text = "{ version = 2 }\nfunction fsm.migrate(state, _, ctx) %s return state end"
-    return { "", "{ version = 1 }", text:format(code) }
+  local function migration(code, version)
+    local text = "{ version = %d }\nfunction fsm.migrate(state, _, ctx) %s return state end"
+    return { "", "{ version = 1 }", text:format(version or 2, code) }
   end
   local BALANCED =
     declared("books", "SELECT sum(balance) AS total FROM accounts HAVING total <> 0")
@@ -257,8 +257,22 @@ describe("an invariant in the dry run", function()
       declared("rich", "SELECT id FROM accounts WHERE balance > 9")
     )
 
+    check(
+      1,
+      "the invariant timed is broken [^\n]*running version cannot run it",
+      declared("timed", "SELECT id FROM accounts WHERE time IS NULL"),
+      HARMLESS[4]
+    )
+
     assert.equal(0, (deploy(c, { BALANCED, GIFT }, "--yes", "--force")))
     check(0, "warning   the invariant books is broken", BALANCED, GIFT, HARMLESS[3])
+
+    -- The repair of rows on which the SELECT even fails may leave others to a later step.
+    local huge = 'for _, id in ipairs { "x", "y" } do '
+      .. 'ctx.sql.put("accounts", { id = id, balance = math.maxinteger, held = 0 }) end'
+    assert.equal(0, (deploy(c, { BALANCED, migration(huge, 3) }, "--yes", "--force")))
+    local repair = migration(huge:gsub("math.maxinteger", "0"), 4)
+    check(0, "warning   the invariant books is broken", BALANCED, repair)
   end)
 
   cluster.it(
@@ -279,9 +293,32 @@ describe("an invariant in the dry run", function()
         (deploy(c, { declared("books", statement), GIFT, HARMLESS[8] }, "--dry-run"))
       )
 
+      -- An unfinished fill excuses only the invariants that read its own table.
+      local many = 'for i = 1, 5000 do ctx.sql.put("holds", { id = "n" .. i, payer = "", '
+        .. 'cents = 1, status = "" }) end'
+      assert.equal(
+        0,
+        (
+          deploy(
+            c,
+            { BALANCED, migration(many .. ' ctx.sql.delete("accounts", { id = "gift" })', 3) },
+            "--yes",
+            "--force"
+          )
+        )
+      )
+      local column =
+        'status = "string", balance = { type = "integer?", fill = function() return 1 end }'
+      local filled, same = { "", 'status = "string"', column }, migration("", 3)
+      local unfilled = declared("filled", "SELECT id FROM holds WHERE balance IS NULL")
+      code, text = deploy(c, { BALANCED, unfilled, filled, same, BUGS[1] }, "--dry-run")
+      assert.equal(1, code, text)
+      assert.matches("warning   the invariant filled is broken", text)
+      assert.matches("sent: the invariant books is broken after the repeated commands", text)
+
       local endless =
         "WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n FROM r) SELECT max(n) FROM r"
-      write(c, { declared("endless", endless), GIFT })
+      write(c, { declared("endless", endless), same })
       local script = [[require "moonclave.cli.deploy.trial.invariants".STEPS_MAX = 1000
       deploy(%q, { dry_run = true })]]
       code, text = cluster.moonclave("repl", c:address "n1", "-e", script:format(c.app))

@@ -2,11 +2,13 @@
 -- and timers. A machine cannot run a SELECT, so its changes are made in a copy of the SQL tables.
 --
 -- An invariant stops the deploy only if it would hold with the running version. Otherwise the
--- deploy may be the repair, or may only be the first to declare it.
+-- deploy may be the repair, or may only be the first to declare it. A new invariant about new
+-- tables or columns stops it too, because nothing else may find a wrong migration.
 local collections = require "moonclave.base.collections"
 local differences = require "moonclave.cli.differences"
 local invariants = require "moonclave.node.invariants"
 local records = require "moonclave.cli.sql".records
+local statements = require "moonclave.cli.statements"
 local temporary_rows = require "moonclave.cli.backups.rows"
 
 local M = {}
@@ -16,17 +18,15 @@ M.STEPS_MAX = 200000000 -- of SQLite, for each SELECT; enough for a few million 
 local UNCHECKED = "the dry run has not checked the invariant %s: %s"
 local BROKEN = "the invariant %s is broken after %s, first by %s: "
 local IS_NEW = "it holds with the running version, so correct the code or the invariant"
+local IS_UNKNOWN =
+  "the running version cannot run it, so the cause may be the new version or old data"
 local IS_OLD = "this may not be due to the new version, so it does not stop the deploy"
 
----Runs invariants on a copy of the tables in `rows` (../../backups/rows.lua), or else on empty
----tables, after `changes` from machine:kept_changes. Returns the results of invariants.run by name.
----@param list invariants.Invariant[]
----@param changes string
----@param rows? table
----@return table<string, invariants.Finding>
-function M.run(list, changes, rows)
+-- Runs invariants on a copy of the tables in `rows` (../../backups/rows.lua), after `changes` from
+-- machine:kept_changes. Returns the results of invariants.run by name.
+local function run(list, changes, rows)
   if not list[1] then return {} end
-  local copy <close>, found = temporary_rows.new("-", rows and rows.paths), {}
+  local copy <close>, found = temporary_rows.new("-", rows.paths), {}
   copy:derive(rows, changes)
   copy.steps_max = M.STEPS_MAX
   for _, invariant in ipairs(list) do
@@ -38,22 +38,20 @@ function M.run(list, changes, rows)
   return found
 end
 
--- Returns true unless a broken invariant may be broken with the running version too, after its
--- `changes`, or reads a column that a fill has yet to write.
-local function is_new(job, invariant, changes)
+-- Returns why a broken invariant stops the deploy. Returns nil if it may be broken with the running
+-- version too, after its `changes`, or if it reads a column that a fill has yet to write.
+local function why_new(job, invariant, changes)
+  local words = statements.names(invariant.sql)
   for path in pairs(job.new:fills()) do
-    if invariant.sql:lower():find("%f[%w_]" .. path:match "[^.]*$" .. "%f[^%w_]") then
-      return false
-    end
+    local name, column = path:match "(.*)%.(.*)"
+    if words[name] and words[column] then return nil end
   end
 
   -- The new statement may need the new version's tables.
   local name = invariant.name
-  for _, sql in ipairs { invariant.sql, job.running[name] } do
-    local found = M.run({ { name = name, sql = sql } }, changes, job.rows)[name]
-    if not (found and found.error) or found.error.code == "timeout" then return not found end
-  end
-  return true
+  local sql = job.old:check_select(invariant.sql) and invariant.sql or job.running[name]
+  if not sql then return IS_UNKNOWN end
+  return not run({ { name = name, sql = sql } }, changes, job.rows)[name] and IS_NEW or nil
 end
 
 ---Returns the texts of the `objections` and `warnings`. Without `job.rows`, the result has
@@ -84,7 +82,7 @@ function M.check(job, migrated)
 
   for _, stage in ipairs(stages) do
     local when, changes, old_changes = table.unpack(stage)
-    local found = M.run(list, changes, job.rows)
+    local found = run(list, changes, job.rows)
     for _, one in ipairs(list) do
       local finding = found[one.name] or {}
       if finding.error then
@@ -92,9 +90,8 @@ function M.check(job, migrated)
       elseif finding.rows then
         local shown = job.mask:differences { { path = {}, after = finding.rows[1] } }
         local row = differences.cut(differences.texts(shown)[1].after)
-        local stops = is_new(job, one, old_changes)
-        local text = BROKEN .. (stops and IS_NEW or IS_OLD)
-        add(stops and "objections" or "warnings", text, one.name, when, row)
+        local why = why_new(job, one, old_changes)
+        add(why and "objections" or "warnings", BROKEN .. (why or IS_OLD), one.name, when, row)
       end
     end
     list = collections.filter(list, function(one) return not found[one.name] end)
