@@ -54,6 +54,15 @@ function M.keys(map, is_before)
   return keys
 end
 
+-- Returns the values of a map, in the order of their keys.
+function M.values(map)
+  local list = M.keys(map)
+  for i, key in ipairs(list) do
+    list[i] = map[key]
+  end
+  return list
+end
+
 -- Returns the sum of the values of a list or map, or of one field of those values.
 function M.sum(values, field)
   local total = 0

@@ -141,7 +141,7 @@ end
 
 -- Returns the field `rejections` of the result of M.try.
 local function rejections(calls, mask)
-  local groups, list = {}, {}
+  local groups = {}
   for _, call in ipairs(calls) do
     local reply = call.outcome.new
     if call.outcome.verdict == "is_rejected" then
@@ -157,10 +157,7 @@ local function rejections(calls, mask)
       groups[key].count = groups[key].count + 1
     end
   end
-  for i, key in ipairs(collections.keys(groups)) do
-    list[i] = groups[key]
-  end
-  return list
+  return collections.values(groups)
 end
 
 -- Tries `calls`, a list of { name, entry, arguments, user, caller }, on the machines `job.old` and
@@ -186,13 +183,9 @@ function M.try(calls, job)
   replay.new_sample, replay.old_sample = samples.pair(job.cache)
 
   local names = job.new:names().commands
-  local is_removed = collections.set(job.old:names().commands)
-  for _, name in ipairs(names) do
-    is_removed[name] = nil
-  end
-
+  local had, has = collections.set(job.old:names().commands), collections.set(names)
   for _, call in ipairs(calls) do
-    if is_removed[call.name] then
+    if had[call.name] and not has[call.name] then
       local reply = samples.reply("skipped", "the new version has no such command")
       replies.note(call, replies.compare(nil, reply))
     else
@@ -223,11 +216,10 @@ end
 
 -- Removes a set of commands that have succeeded from `untested` in a result of M.try.
 function M.note_tested(result, succeeded)
-  local untested = {}
-  for _, name in ipairs(result.untested) do
-    untested[#untested + 1] = not succeeded[name] and name or nil
-  end
-  result.untested = untested
+  result.untested = collections.filter(
+    result.untested,
+    function(name) return not succeeded[name] end
+  )
 end
 
 -- Returns the findings that need --force: the commands that break or, if there are none, those

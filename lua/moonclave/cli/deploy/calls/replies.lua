@@ -216,11 +216,10 @@ local function add_finding(findings, kind, call, outcome, mask)
 end
 
 local function listed(findings, tried)
-  local list = {}
-  for i, key in ipairs(collections.keys(findings)) do
-    list[i], findings[key].tried = findings[key], tried[findings[key].name]
+  for _, one in pairs(findings) do
+    one.tried = tried[one.name]
   end
-  return list
+  return collections.values(findings)
 end
 
 ---Summarizes calls that have an outcome. The result has:

@@ -39,7 +39,7 @@ end
 -- Returns a list of { name, count, error }, sorted by name, for the pending timers that have no
 -- command, or whose arguments their command does not accept. No timer runs.
 function M.unfit(machine)
-  local commands, by_name, list = collections.set(machine:names().commands), {}, {}
+  local commands, by_name = collections.set(machine:names().commands), {}
   for timer in system_root.timers(machine) do
     local name = timer.command
     local err = not commands[name] and { message = "the app has no such command" }
@@ -49,10 +49,7 @@ function M.unfit(machine)
       by_name[name].count = by_name[name].count + 1
     end
   end
-  for i, name in ipairs(collections.keys(by_name)) do
-    list[i] = by_name[name]
-  end
-  return list
+  return collections.values(by_name)
 end
 
 -- Returns a warning for each kind of failed timers that could be retried with the machine's app.
