@@ -238,8 +238,8 @@ end
 function Program:only_loads(node, loading)
   if not node.parent or loading[node] then return true end
   loading[node] = true
-  local holder = tree.holder_of(node)
-  local uses = not holder and { node } or self.uses[holder.variable or holder]
+  local holder, uses = tree.holder_of(node), { node }
+  if holder then uses = self.uses[holder.variable or holder] end
   for _, use in ipairs(uses or {}) do
     local call = self.calls[use.parent] or {}
     local called = call.protector and use.parent.arguments[1] or use.parent.target
