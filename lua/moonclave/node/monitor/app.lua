@@ -278,7 +278,7 @@ local function add_invariant(problems, name, result)
 
   local why = result.is_slow
       and " is too slow to check within a minute: add an index, or divide it"
-    or result.error and " cannot be checked, because its SELECT fails: correct it, and deploy"
+    or result.error and " cannot be checked, because its SELECT fails: correct it or the rows"
     or result.waited_ms >= UNCHECKED_MS
       and (" has waited %d minutes for its check"):format(result.waited_ms // 60000)
   if why then

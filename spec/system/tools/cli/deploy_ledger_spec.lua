@@ -253,10 +253,13 @@ describe("an invariant in the dry run", function()
     check(0, "succeeded\nrollback  possible\ndry run", BALANCED, HARMLESS[6])
     check(
       0,
-      "warning   the invariant rich is broken after the migration",
+      "lacks the invariant books\nwarning   the invariant rich is broken after the switch",
       declared("rich", "SELECT id FROM accounts WHERE balance > 9")
     )
 
+    local lost = [[SELECT id FROM accounts WHERE id = 'bank' UNION ALL
+      SELECT transfer FROM journal GROUP BY transfer HAVING sum(amount) <> 0]]
+    check(1, "%d+ rows break it, but only 1 with the running", declared("lost", lost), BUGS[1])
     check(
       1,
       "the invariant timed is broken [^\n]*running version cannot run it",
