@@ -1,6 +1,5 @@
 -- Formats the differences between two states or two tables, for the reports of deploys and of
 -- one-off transactions. stored/changes.lua describes a difference.
-local head = require "moonclave.base.format".head
 local collections = require "moonclave.base.collections"
 local printer = require "moonclave.base.printer"
 
@@ -16,7 +15,10 @@ M.SIGNS = { added = "+", removed = "-", changed = "~" }
 ---Shortens a long text.
 function M.cut(text)
   if #text <= SHOWN_MAX then return text end
-  return head(text, SHOWN_MAX) .. " ..."
+  return text:sub(
+    1,
+    (utf8.len(text) and utf8.offset(text, 0, SHOWN_MAX + 1) or SHOWN_MAX + 1) - 1
+  ) .. " ..."
 end
 
 -- Counts the values in a table at any depth. An empty table counts as one.

@@ -8,7 +8,7 @@
 -- A problem has the fields of health.lua's problems, and also `severity`, `count` and perhaps
 -- `detail`. That of an import lists its locked SQL `tables`. Only `detail` may contain the data of
 -- users.
-local head = require "moonclave.base.format".head
+local head = require "moonclave.node.monitor.head"
 local invariants = require "moonclave.node.monitor.invariants"
 local timezones = require "moonclave.node.monitor.timezones"
 

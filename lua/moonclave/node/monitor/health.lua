@@ -5,7 +5,7 @@
 -- The app's problems (app.lua) have a state of their own, "app_degraded". Restarting or replacing a
 -- node cannot cure them, so they must not look like a fault of the cluster.
 local app = require "moonclave.node.monitor.app"
-local head = require "moonclave.base.format".head
+local head = require "moonclave.node.monitor.head"
 local remedies = require "moonclave.node.monitor.remedies"
 local rules = require "moonclave.node.monitor.rules"
 local servers_of = require "moonclave.node.monitor.servers"

@@ -4,7 +4,7 @@
 -- One node checks, and sends its results to the others every second. Any node begins to check when
 -- it has not heard from a more suitable one for a while. Two may briefly check at once, which
 -- only wastes time.
-local head = require "moonclave.base.format".head
+local head = require "moonclave.node.monitor.head"
 
 local M = {}
 
